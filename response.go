@@ -313,7 +313,11 @@ func hasNotActed(err error) bool {
 	var failed failure
 	var response *APIError
 	if errors.As(err, &response) {
-		return response.StatusCode == http.StatusTooManyRequests || errors.Is(err, ErrNoLeader) || notPassedOn.MatchString(response.Message)
+		if response.StatusCode == http.StatusTooManyRequests {
+			// With TLS, an agent can run the request on a connection that it refuses. A proxy can use TLS even if the Client does not.
+			return !agentconn.IsRefusal(response.Body())
+		}
+		return errors.Is(err, ErrNoLeader) || notPassedOn.MatchString(response.Message)
 	}
 	return errors.As(err, &failed) && failed.unsent
 }

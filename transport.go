@@ -126,7 +126,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	switch text := err.Error(); {
 	case errors.Is(err, context.Canceled) && req.Context().Err() == nil:
-		err = ErrClosed
+		err = failure{error: ErrClosed, unsent: agentconn.IsUnsent(err)}
 	case text == "http: server closed idle connection", strings.HasPrefix(text, "readLoopPeekFailLocked:"):
 		err = fmt.Errorf("%w: %w", io.EOF, err)
 	case strings.Contains(text, "response headers exceeded"):
@@ -192,6 +192,15 @@ var certificateHints = []struct{ text, hint string }{
 
 // transportError gives an error of http.Client its meaning. The request began then, and is a blocking query if it has a wait.
 func transportError(ctx context.Context, began time.Time, wait time.Duration, err error) error {
+	meaning := transportMeaning(ctx, began, wait, err)
+	if agentconn.IsUnsent(err) {
+		return failure{error: meaning, unsent: true}
+	}
+	return meaning
+}
+
+// transportMeaning is what transportError can tell from the error and the context, with any transport.
+func transportMeaning(ctx context.Context, began time.Time, wait time.Duration, err error) error {
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
 		err = failed.Err // without the URL, which has the query in it
 	}
@@ -216,6 +225,8 @@ func transportError(ctx context.Context, began time.Time, wait time.Duration, er
 		return failure{error: fmt.Errorf("%w: this agent requires an http:// address", http.ErrSchemeMismatch), unsent: true}
 	case waited:
 		return failure{error: err, unsent: true, passes: true}
+	case errors.Is(err, agentconn.ErrRefusedLate):
+		return failure{error: fmt.Errorf("%w: %w", ErrTooManyRequests, err), passes: true}
 	case errors.As(err, &proxy):
 		return failure{error: err, unsent: true, passes: proxy.status >= 500 || proxy.status == http.StatusTooManyRequests}
 	case errors.As(err, &dial) && dial.Op == "dial":

@@ -209,6 +209,10 @@ func (c *faulty) readRequest() bool {
 			return false
 		}
 		head = append(head, buffer[:n]...)
+		if bytes.HasPrefix(head, []byte("OPTIONS * ")) { // the ping before a change, which then gets a connection of its own
+			c.say(whole("200 OK", "text/plain", ""))
+			return false
+		}
 	}
 	return true
 }

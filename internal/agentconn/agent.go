@@ -137,11 +137,11 @@ func (a *agent) refusalReason() error {
 	return ErrNoResponse
 }
 
-// refused notes that the agent has refused a connection, with what it said, and returns ErrFull or ErrNoResponse.
-func (a *agent) refused(said []byte) error {
+// refused notes that the agent has refused a connection, and whether it said that it is full. It returns ErrFull or ErrNoResponse.
+func (a *agent) refused(saysFull bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.saysFull = isFull(said) || a.saysFull && time.Since(a.lastRefusal) < fullFor
+	a.saysFull = saysFull || a.saysFull && time.Since(a.lastRefusal) < fullFor
 	a.lastRefusal = time.Now()
 	return a.refusalReason()
 }

@@ -113,7 +113,7 @@ func (c *conn) awaitRefusal(ctx context.Context, distance time.Duration) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
 	default:
-		return c.agent.refused(first[:n])
+		return c.agent.refused(isFull(first[:n]))
 	}
 }
 
@@ -284,14 +284,14 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	switch {
 	case !c.hasResponded && isFull(p[:n]):
-		n, err = 0, c.agent.refused(p[:n])
+		n, err = 0, c.agent.refused(true)
 	case n > 0 && c.isIdle.Load() && !c.isTunnel: // nobody has asked for it, and net/http would write it to the log
 		n, err = 0, io.EOF
 	case n > 0 && !c.hasResponded && c.awaitingResponse.Load(): // and not the handshake of a proxy
 		c.hasResponded = c.isTunnel || strings.HasPrefix("HTTP/1.", string(p[:min(n, 7)]))
 		c.notHTTP = !c.hasResponded
 	case !c.hasResponded && c.isRefusal(err):
-		c.agent.refused(nil)
+		c.agent.refused(false)
 	}
 	if err != nil && !c.notHTTP && !errors.Is(err, net.ErrClosed) {
 		c.lost.Store(&err)
@@ -307,7 +307,7 @@ func (c *conn) isRefusal(err error) bool {
 
 // isFull reports whether an agent says that it is full. The 429 of a proxy says something else.
 func isFull(first []byte) bool {
-	return bytes.HasPrefix(first, []byte("HTTP/1.1 429 ")) && bytes.Contains(first, []byte("too many concurrent connections"))
+	return bytes.HasPrefix(first, []byte("HTTP/1.1 429 ")) && IsRefusal(first)
 }
 
 // socket notes whether something of a request has been sent.

@@ -10,6 +10,8 @@
 //   - The last connection is closed only when another one has replaced it, or when it has been idle for 8 s. It is replaced so that a host name
 //     with another address, or another certificate, takes effect.
 //   - While the agent is full, requests wait. One new connection is made at a time, and used only if the agent does not refuse it.
+//   - A request that changes something is sent only on a connection on which the agent has already responded, if need be to a ping. With TLS,
+//     an agent can run the request that arrives on a connection which it refuses.
 package agentconn
 
 import (
@@ -53,6 +55,9 @@ var (
 	ErrNoResponse = errors.New("each new connection was closed without a response: the agent accepts no more " +
 		"connections from this address, or nothing there speaks this protocol")
 
+	// ErrRefusedLate reports that the agent refused a connection after a change had been sent on it. It may have run the request anyway.
+	ErrRefusedLate = errors.New("the agent refused the connection after the request was sent: it accepts no more connections from this address")
+
 	// ErrNoConnection reports that the network or a firewall dropped what was sent to make a connection.
 	ErrNoConnection = errors.New("no connection could be made")
 )
@@ -82,13 +87,20 @@ type agentKey struct{ scheme, host, name string }
 // RoundTrip sends a request once. It waits for a connection, and uses another one if the agent has not received the request.
 func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 	a, req, began := p.agent(original), original, time.Now()
+	get := a.get
+	if IsChange(req.Method) {
+		get = a.getAccepted
+	}
 	for {
-		c, err := a.get(req.Context(), began)
+		c, err := get(req.Context(), began)
 		if err != nil {
 			if req.Body != nil {
 				req.Body.Close()
 			}
-			return nil, err
+			return nil, unsentError{err}
+		}
+		if !c.isUsed { // no second ping, or a proxy that closes each connection after one response would get nothing else
+			get = a.get
 		}
 		res, err := c.roundTrip(req)
 		if err == nil {
@@ -99,15 +111,26 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 		if lost == nil { // the request or the response is wrong
 			return nil, err
 		}
+		if *lost == ErrFull && IsChange(req.Method) && c.socket.sent.Load() {
+			return nil, ErrRefusedLate
+		}
 		isUnread := *lost == ErrFull || IsLost(*lost) && !c.socket.sent.Load()
 		if !isUnread {
 			return nil, *lost
 		}
 		if req = rewind(req); req == nil {
-			return nil, *lost
+			return nil, unsentError{*lost}
 		}
 	}
 }
+
+// unsentError is why a request has not reached the agent.
+type unsentError struct{ error }
+
+func (e unsentError) Unwrap() error { return e.error }
+
+// IsUnsent reports whether a request has failed before it reached the agent.
+func IsUnsent(err error) bool { return errors.As(err, new(unsentError)) }
 
 // rewind returns a request whose body is read from its beginning again, or nil if the body can be read only once.
 func rewind(req *http.Request) *http.Request {

@@ -56,7 +56,7 @@ func (c *conn) encrypt(ctx context.Context, config *tls.Config) error {
 	case ctx.Err() != nil:
 		return &net.OpError{Op: "dial", Net: "tcp", Addr: c.RemoteAddr(), Err: fmt.Errorf("no TLS handshake: %w", context.Cause(ctx))}
 	case c.isRefusal(err):
-		return c.agent.refused(nil)
+		return c.agent.refused(false)
 	case err != nil:
 		return err
 	}

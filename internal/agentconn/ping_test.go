@@ -1,0 +1,155 @@
+package agentconn_test
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/memnet"
+)
+
+const (
+	done       = "HTTP/1.1 200 OK\r\nX-Nomad-Index: 7\r\nContent-Length: 0\r\n\r\n"
+	badRequest = "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+)
+
+// serveRaw starts a server with TLS that runs every request which it reads, whatever it responds. respond gets the number of the connection, from 0 on.
+// After an empty response, or one that says so, the connection is closed. methods returns the methods of all requests so far.
+func serveRaw(t *testing.T, respond func(conn int, method string) string) (client *nomad.Client, methods func() string) {
+	pki := testkit.NewPKI(t)
+	listener, err := memnet.Listen("tcp", address)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		listener.Close()
+		memnet.Release(address)
+	})
+	var mu sync.Mutex
+	var seen []string
+	handle := func(n int, conn net.Conn) {
+		defer conn.Close()
+		reader := bufio.NewReader(conn)
+		for {
+			req, err := http.ReadRequest(reader)
+			if err != nil {
+				return
+			}
+			io.Copy(io.Discard, req.Body)
+			mu.Lock()
+			seen = append(seen, req.Method)
+			mu.Unlock()
+			response := respond(n, req.Method)
+			io.WriteString(conn, response)
+			if response == "" || strings.Contains(response, "Connection: close") {
+				return
+			}
+		}
+	}
+	go func() {
+		for n := 0; ; n++ {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			go handle(n, tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pki.Pair}}))
+		}
+	}()
+	client = connect(t, nomad.WithAddress("https://"+address), nomad.WithTLSConfig(&tls.Config{RootCAs: pki.Pool, ServerName: "server.global.nomad"}))
+	return client, func() string {
+		mu.Lock()
+		defer mu.Unlock()
+		return strings.Join(seen, " ")
+	}
+}
+
+func dispatch(ctx context.Context, client *nomad.Client, body any) error {
+	_, err := client.Do(ctx, &nomad.Request{Method: http.MethodPut, Path: "/v1/job/pay/dispatch", Body: body}, nil)
+	return err
+}
+
+// TestChangeAtFullAgent has an agent that runs the request on a connection which it refuses, as one with TLS can.
+func TestChangeAtFullAgent(t *testing.T) {
+	for name, refusal := range map[string]string{"with a 429": tooMany, "without a word": ""} {
+		inBubble(t, "two connections are refused "+name+": the change is sent once, and succeeds", func(t *testing.T) {
+			client, methods := serveRaw(t, func(conn int, _ string) string {
+				if conn < 2 {
+					return refusal
+				}
+				return done
+			})
+			assert.NoError(t, dispatch(t.Context(), client, io.MultiReader(strings.NewReader("a body that can be read once"))))
+			assert.Equal(t, "OPTIONS OPTIONS OPTIONS PUT", methods())
+		})
+		inBubble(t, "all connections are refused "+name+": the change is never sent", func(t *testing.T) {
+			client, methods := serveRaw(t, func(int, string) string { return refusal })
+			_, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
+			assert.ErrorIs(t, err, nomad.ErrUnavailable)
+			assert.NotContains(t, err.Error(), "unknown")
+			assert.NotContains(t, methods(), "POST")
+		})
+	}
+}
+
+// TestPings counts the pings.
+func TestPings(t *testing.T) {
+	inBubble(t, "there is one for a connection", func(t *testing.T) {
+		client, methods := serveRaw(t, func(int, string) string { return done })
+		for range 3 {
+			require.NoError(t, dispatch(t.Context(), client, nil))
+			time.Sleep(ms)
+		}
+		assert.Equal(t, "OPTIONS PUT PUT PUT", methods())
+	})
+	inBubble(t, "there is none for a read, or after one", func(t *testing.T) {
+		client, methods := serveRaw(t, func(int, string) string { return done })
+		_, err := get(t.Context(), client, "/v1/x")
+		require.NoError(t, err)
+		time.Sleep(ms)
+		require.NoError(t, dispatch(t.Context(), client, nil))
+		assert.Equal(t, "GET PUT", methods())
+	})
+	inBubble(t, "a change is not sent if its ping gets no response", func(t *testing.T) {
+		client, methods := serveRaw(t, func(int, string) string {
+			<-t.Context().Done()
+			return ""
+		})
+		err := dispatch(t.Context(), client, nil)
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.NotContains(t, err.Error(), "unknown")
+		assert.Equal(t, "OPTIONS", methods())
+	})
+}
+
+// TestChangeThroughProxy has a proxy in front of the agent. A ping says nothing about the connection between these two.
+func TestChangeThroughProxy(t *testing.T) {
+	for _, test := range []struct {
+		name, ping, change string
+		want               error
+	}{
+		{"it closes the connection after a ping", badRequest, done, nil},
+		{"it does that, and passes on a refusal", badRequest, tooMany, nomad.ErrTooManyRequests},
+		{"it responds to a ping, and passes on a refusal", done, tooMany, nomad.ErrTooManyRequests},
+	} {
+		inBubble(t, test.name+": the change is sent once", func(t *testing.T) {
+			client, methods := serveRaw(t, func(_ int, method string) string {
+				if method == http.MethodOptions {
+					return test.ping
+				}
+				return test.change
+			})
+			assert.ErrorIs(t, dispatch(t.Context(), client, nil), test.want)
+			assert.Equal(t, "OPTIONS PUT", methods())
+		})
+	}
+}
