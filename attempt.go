@@ -3,7 +3,6 @@ package nomad
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -24,6 +23,7 @@ func (t *transport) attempt(ctx context.Context, r *request) (*http.Response, er
 func (t *transport) sendOnce(ctx context.Context, r *request) (*http.Response, error) {
 	began := time.Now()
 	res, err := t.exchange(ctx, r)
+	r.mayHaveActed = r.mayHaveActed || !hasNotActed(err)
 	r.log(ctx, began, res, err)
 	if err != nil && !isResponse(err) {
 		drop(res)
@@ -45,11 +45,7 @@ func (t *transport) exchange(ctx context.Context, r *request) (*http.Response, e
 	began := time.Now()
 	res, err := send(req)
 	if err != nil {
-		err = transportError(ctx, began, r.wait, err)
-		if !r.idempotent && !hasNotActed(err) {
-			err = fmt.Errorf("%w: it is unknown whether the agent has acted on the request", err)
-		}
-		return nil, err
+		return nil, transportError(ctx, began, r.wait, err)
 	}
 	err = r.check(ctx, res)
 	if err == nil && r.receive != nil {

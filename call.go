@@ -27,7 +27,7 @@ import (
 //
 //   - send and ask go on after a failure. In both cases request.after decides whether that is safe and can help.
 //   - attemptLent sends a request with another token if the agent has refused the first one.
-//   - agentconn uses another connection if the agent has received nothing. The http.Transport of WithHTTPClient has a similar rule of its own.
+//   - agentconn uses another connection if the agent has received nothing, or has refused the connection of a read. The http.Transport of WithHTTPClient has a similar rule of its own.
 //   - http.Client follows redirects to the same host.
 type caller struct {
 	*settings
@@ -65,7 +65,7 @@ func (c *caller) do(ctx context.Context, r *request, out any) (*http.Response, e
 	defer r.upload.end()
 	r.setDeadline(ctx, limit)
 	if err := r.readJob(ctx); err != nil {
-		return nil, r.error(err)
+		return nil, r.withOutcome(r.error(err))
 	}
 	var body *bytes.Buffer
 	defer func() {
@@ -86,7 +86,7 @@ func (c *caller) do(ctx context.Context, r *request, out any) (*http.Response, e
 		err = r.endpoint.decodeResponse(res, body.Bytes(), out)
 	}
 	if err != nil {
-		return nil, r.error(err)
+		return nil, r.withOutcome(r.error(err))
 	}
 	return res, nil
 }

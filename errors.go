@@ -21,6 +21,13 @@ var (
 	// agent is being stopped, there was no response within WithTimeout, or the status is 408, 429, 502 or above.
 	ErrUnavailable = errors.New("nomad: unavailable")
 
+	// ErrOutcomeUnknown reports that a request which changes something has failed, but may have taken effect, or may still do so. Look at
+	// the result before you repeat it. If the error of a change is not an ErrOutcomeUnknown, the change was not made and you may repeat it.
+	//
+	// It comes together with the reason, which is often ErrUnavailable, so test for it first. Every method except GET and HEAD counts as a
+	// change. For errors of Nomad's official client, use Classify.
+	ErrOutcomeUnknown = errors.New("nomad: outcome unknown")
+
 	// ErrInvalidArgument reports an argument that this package or the agent refused, such as an ID that is cut short.
 	ErrInvalidArgument = errors.New("nomad: invalid argument")
 
@@ -84,6 +91,9 @@ var (
 	ErrClosed = errors.New("nomad: use of a closed client or stream")
 )
 
+// outcomeUnknown ends the message of an ErrOutcomeUnknown.
+const outcomeUnknown = "it is unknown whether the agent has acted on the request"
+
 // APIError is a response that reports a failure. Use errors.Is to find out what it means. Its fields are for people and logs.
 type APIError struct {
 	Method     string // the HTTP method, such as PUT
@@ -110,6 +120,9 @@ func (e *APIError) Error() string {
 	}
 	if e.hint != "" {
 		b.WriteString(": " + e.hint)
+	}
+	if e.Is(ErrOutcomeUnknown) && e.Is(ErrUnavailable) { // which would invite people to try again
+		b.WriteString(": " + outcomeUnknown)
 	}
 	return b.String()
 }

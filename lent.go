@@ -43,7 +43,7 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 	}
 	if res == nil {
 		s.Close()
-		return nil, err
+		return nil, r.withOutcome(err)
 	}
 	res.Request = original // a failure is a response, as the other code expects
 	s.body = res.Body
@@ -201,7 +201,11 @@ type lentBody struct {
 func (b *lentBody) Read(p []byte) (int, error) {
 	b.reads.Lock()
 	defer b.reads.Unlock()
-	return b.read(p)
+	n, err := b.read(p)
+	if err != nil && err != io.EOF {
+		err = b.request.withOutcome(err)
+	}
+	return n, err
 }
 
 // Close keeps the connection if little of the response is left. From Go 1.27 on, net/http does that by itself.

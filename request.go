@@ -67,6 +67,8 @@ type request struct {
 	deadline time.Time // when there is no time left to send it again
 	attempts int
 
+	mayHaveActed bool // an attempt has succeeded, or has failed without proof that it had no effect
+
 	hasArrived atomic.Bool // something has arrived on the stream since the last check
 }
 

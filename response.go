@@ -211,9 +211,6 @@ var (
 	// noLeaderYet has what servers say while the leader is replaced.
 	noLeaderYet = regexp.MustCompile(`not ready to serve consistent reads|not the leader|leadership (lost|transfer)|raft is already shutdown|timed out enqueuing operation|^no servers$`)
 
-	// notPassedOn has what servers say of a request that did not reach the leader.
-	notPassedOn = regexp.MustCompile(`failed to (get conn|start stream)|Not ready to serve consistent reads`)
-
 	// requiresTLS has what servers respond to a request without TLS: Go, nginx and Apache.
 	requiresTLS = regexp.MustCompile(`http request to an https server|http request was sent to https port|speaking plain http to an ssl`)
 )
@@ -294,8 +291,10 @@ func (r *request) after(err error) (others, again bool) {
 	if err == nil || r.upload.hasBegun() { // the part of the body that was read is gone
 		return false, false
 	}
+	if r.mayHaveActed && !r.idempotent {
+		return false, false
+	}
 	isTemporary := errors.Is(err, ErrUnavailable)
-	isSafe := hasNotActed(err) || r.idempotent && isTemporary
 	switch {
 	case errors.Is(err, ErrPermissionDenied):
 		// A server that has just started does not know the tokens yet, but others do.
@@ -303,22 +302,14 @@ func (r *request) after(err error) (others, again bool) {
 	case errors.Is(err, ErrServerOnly), errors.Is(err, ErrClientOnly):
 		return true, false
 	case isCertificate(err):
-		return isSafe, r.settings.tls.hasFiles() // which may be replaced right now
+		return isTemporary || isUnsent(err), r.settings.tls.hasFiles() // which may be replaced right now
 	}
-	return isSafe, isSafe && isTemporary && !hasWaited(err)
+	return isTemporary || isUnsent(err), isTemporary && !hasWaited(err)
 }
 
-// hasNotActed reports whether the agent cannot have acted on a request that has failed.
-func hasNotActed(err error) bool {
+// isUnsent reports whether a request has failed on the way to the agent.
+func isUnsent(err error) bool {
 	var failed failure
-	var response *APIError
-	if errors.As(err, &response) {
-		if response.StatusCode == http.StatusTooManyRequests {
-			// With TLS, an agent can run the request on a connection that it refuses. A proxy can use TLS even if the Client does not.
-			return !agentconn.IsRefusal(response.Body())
-		}
-		return errors.Is(err, ErrNoLeader) || notPassedOn.MatchString(response.Message)
-	}
 	return errors.As(err, &failed) && failed.unsent
 }
 

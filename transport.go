@@ -205,6 +205,7 @@ func transportMeaning(ctx context.Context, began time.Time, wait time.Duration, 
 		err = failed.Err // without the URL, which has the query in it
 	}
 	waited := errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse) || errors.Is(err, agentconn.ErrNoConnection)
+	waited = waited && agentconn.IsUnsent(err) // and it is not only the cause of the context that says so
 	if why := causeOf(ctx); why != nil && !waited {
 		return why
 	}

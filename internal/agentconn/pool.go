@@ -97,7 +97,7 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 			if req.Body != nil {
 				req.Body.Close()
 			}
-			return nil, unsentError{err}
+			return nil, &requestError{error: err, isUnsent: true}
 		}
 		if !c.isUsed { // no second ping, or a proxy that closes each connection after one response would get nothing else
 			get = a.get
@@ -109,28 +109,35 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 		}
 		lost := c.lost.Load()
 		if lost == nil { // the request or the response is wrong
-			return nil, err
+			return nil, &requestError{error: err}
 		}
 		if *lost == ErrFull && IsChange(req.Method) && c.socket.sent.Load() {
-			return nil, ErrRefusedLate
+			return nil, &requestError{error: ErrRefusedLate}
 		}
 		isUnread := *lost == ErrFull || IsLost(*lost) && !c.socket.sent.Load()
 		if !isUnread {
-			return nil, *lost
+			return nil, &requestError{error: *lost}
 		}
 		if req = rewind(req); req == nil {
-			return nil, unsentError{*lost}
+			return nil, &requestError{error: *lost, isUnsent: true}
 		}
 	}
 }
 
-// unsentError is why a request has not reached the agent.
-type unsentError struct{ error }
+// requestError is why a request has failed. Every error of RoundTrip is one, so that it hides any that it wraps: the cause of a cancelled context can be
+// the error of another request.
+type requestError struct {
+	error
+	isUnsent bool
+}
 
-func (e unsentError) Unwrap() error { return e.error }
+func (e *requestError) Unwrap() error { return e.error }
 
 // IsUnsent reports whether a request has failed before it reached the agent.
-func IsUnsent(err error) bool { return errors.As(err, new(unsentError)) }
+func IsUnsent(err error) bool {
+	var failed *requestError
+	return errors.As(err, &failed) && failed.isUnsent
+}
 
 // rewind returns a request whose body is read from its beginning again, or nil if the body can be read only once.
 func rewind(req *http.Request) *http.Request {

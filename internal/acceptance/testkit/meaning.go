@@ -8,7 +8,7 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// sentinels are the sentinel errors by name, without ErrUnavailable, which others match too.
+// sentinels are the sentinel errors by name, without ErrUnavailable and ErrOutcomeUnknown, which others match too.
 var sentinels = map[string]error{
 	"ErrInvalidArgument":  nomad.ErrInvalidArgument,
 	"ErrPermissionDenied": nomad.ErrPermissionDenied,

@@ -26,7 +26,8 @@ func TestSentinelsAreComplete(t *testing.T) {
 			declared[string(match[1])] = true
 		}
 	}
-	delete(declared, "ErrUnavailable") // whether a failure may pass is not what it means
+	delete(declared, "ErrUnavailable")    // whether a failure may pass is not what it means
+	delete(declared, "ErrOutcomeUnknown") // nor is whether it has taken effect
 	require.NotEmpty(t, declared)
 	for name := range declared {
 		assert.Contains(t, sentinels, name)

@@ -1,0 +1,149 @@
+package nomad_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// statusError has the methods of the error that the official client makes of a status.
+type statusError struct {
+	status int
+	body   string
+}
+
+func (e statusError) Error() string   { return fmt.Sprintf("status %d (%s)", e.status, e.body) }
+func (e statusError) StatusCode() int { return e.status }
+func (e statusError) Body() string    { return e.body }
+
+// postAsOthers sends a change in the way of the official client.
+func postAsOthers(client *nomad.Client) error {
+	res, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	if err == nil && res.StatusCode != http.StatusOK {
+		return statusError{res.StatusCode, strings.TrimSpace(string(text))}
+	}
+	return err
+}
+
+func put(ctx context.Context, client *nomad.Client) error {
+	var out any
+	_, err := client.Do(ctx, &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs"}, &out)
+	return err
+}
+
+// TestOutcome fails a change in many ways. If its outcome is unknown, the error says so and the agent has got it only once.
+func TestOutcome(t *testing.T) {
+	status := func(status int, text string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, text, status) }
+	}
+	for name, row := range map[string]struct {
+		respond   http.HandlerFunc
+		isUnknown bool
+	}{
+		"the leader is lost":       {status(500, "rpc error: EOF"), true},
+		"the leader steps down":    {status(500, "rpc error: leadership lost while committing log"), true},
+		"a later step fails":       {status(500, "rpc error: controller create volume: rpc error: failed to get conn: EOF"), true},
+		"a message nobody knows":   {status(500, "rpc error: something new"), true},
+		"a proxy gives up":         {status(504, ""), true},
+		"a full agent":             {status(429, testkit.Refusal), true},
+		"the connection is lost":   {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, true},
+		"the response is cut":      {func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "999") }, true},
+		"no leader":                {status(500, "rpc error: No cluster leader"), false},
+		"no way to the leader":     {status(500, "rpc error: failed to get conn: dial tcp 10.0.0.1:4647: connect: connection refused"), false},
+		"no way to the region":     {status(500, "No path to region"), false},
+		"the limit of a proxy":     {status(429, "slow down"), false},
+		"the token is refused":     {status(403, "Permission denied"), false},
+		"the request is malformed": {status(400, "Job must be specified"), false},
+		"a conflict":               {status(409, "{}"), false},
+	} {
+		var requests atomic.Int32
+		agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			requests.Add(1)
+			row.respond(w, r)
+		})
+		inBubble(t, name, agent, func(t *testing.T, client *nomad.Client) {
+			own, others := put(t.Context(), client), postAsOthers(client)
+			require.Error(t, own)
+			require.Error(t, others)
+			assert.Equal(t, row.isUnknown, errors.Is(own, nomad.ErrOutcomeUnknown), own)
+			if errors.Is(own, nomad.ErrUnavailable) {
+				assert.Equal(t, row.isUnknown, strings.Contains(own.Error(), "it is unknown whether"), own)
+			}
+			assert.Equal(t, own, nomad.Classify(own))
+
+			classified := nomad.Classify(others)
+			assert.Equal(t, row.isUnknown, errors.Is(classified, nomad.ErrOutcomeUnknown), others)
+			assert.Equal(t, errors.Is(own, nomad.ErrNoLeader), errors.Is(classified, nomad.ErrNoLeader), others)
+			assert.ErrorIs(t, classified, others)
+			assert.EqualError(t, classified, others.Error())
+			if row.isUnknown {
+				assert.EqualValues(t, 2, requests.Load())
+			}
+
+			_, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/jobs"}, nil)
+			assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown, "a read")
+		})
+	}
+}
+
+// TestOutcomeOfAllAttempts has changes whose last error does not tell the whole story.
+func TestOutcomeOfAllAttempts(t *testing.T) {
+	inBubble(t, "the response to a change that was made cannot be decoded", playingText("{not JSON"), func(t *testing.T, client *nomad.Client) {
+		assert.ErrorIs(t, put(t.Context(), client), nomad.ErrOutcomeUnknown)
+	})
+	var requests atomic.Int32
+	agent := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		http.Error(w, "Permission denied", http.StatusForbidden)
+	})
+	inBubble(t, "an idempotent change is lost, and then refused", agent, func(t *testing.T, client *nomad.Client) {
+		_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs", Idempotent: true}, nil)
+		assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
+		assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
+	})
+	assert.NoError(t, nomad.Classify(nil))
+	assert.ErrorIs(t, nomad.Classify(errors.New("invalid character")), nomad.ErrOutcomeUnknown)
+}
+
+func playingText(text string) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) })
+}
+
+// TestOutcomeInGroup cancels a change because another one was not made, as package errgroup does.
+func TestOutcomeInGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Agent("server-1").Inject(nomadtest.Stall())
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Inject(nomadtest.Status(500, "No cluster leader"))
+		for _, other := range []string{"server-2", "server-3"} {
+			notMade := put(t.Context(), cluster.Client(other))
+			require.Error(t, notMade)
+			require.NotErrorIs(t, notMade, nomad.ErrOutcomeUnknown)
+			ctx, cancel := context.WithCancelCause(t.Context())
+			time.AfterFunc(time.Second, func() { cancel(notMade) })
+			assert.ErrorIs(t, put(ctx, cluster.Client("server-1")), nomad.ErrOutcomeUnknown)
+		}
+	})
+}
