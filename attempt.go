@@ -2,7 +2,9 @@ package nomad
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -47,11 +49,42 @@ func (t *transport) exchange(ctx context.Context, r *request) (*http.Response, e
 	if err != nil {
 		return nil, transportError(ctx, began, r.wait, err)
 	}
+	if !t.isFromServer(ctx, r, res) {
+		return res, failure{error: errMadeUp, passes: true}
+	}
 	err = r.check(ctx, res)
 	if err == nil && r.receive != nil {
 		err = r.receive(ctx, res)
 	}
 	return res, err
+}
+
+// isFromServer reports whether a response can be used, and asks the agent if that is in doubt. Other hosts than the Client's agents are not asked.
+func (t *transport) isFromServer(ctx context.Context, r *request, res *http.Response) bool {
+	trust := r.trustIn(res)
+	if trust == isDoubtful && r.path != regionsPath {
+		return r.agent == nil || t.isRunning(ctx, r)
+	}
+	return trust == isGenuine
+}
+
+// questions is how often isRunning asks. An agent that is being stopped still passes on half of all requests, by chance, so it gets through all of them
+// once in 65,536 times, and only if it lives that long.
+const questions = 16
+
+// isRunning reports whether the agent that has responded to a request is not being stopped. Then it was not being stopped when it responded, either.
+func (t *transport) isRunning(ctx context.Context, r *request) bool {
+	for range questions {
+		err := t.try(ctx, r, regionsPath, cmp.Or(r.renewed, r.ownToken, r.token))
+		if response, ok := err.(*APIError); ok {
+			// An agent that is being stopped reports no errors. A proxy that has lost the agent has a status above 500.
+			return response.StatusCode <= http.StatusInternalServerError && !errors.Is(err, ErrTooManyRequests)
+		}
+		if err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 // query asks an agent something about its cluster that requires no token and no leader.

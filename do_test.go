@@ -165,6 +165,7 @@ func TestDoSendsReadersOnce(t *testing.T) {
 		var length atomic.Int64
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
+			w.Header().Set("X-Nomad-Index", "7")
 			if r.URL.Path == "/v1/warm" {
 				return
 			}
@@ -231,8 +232,9 @@ func TestIdempotencyKey(t *testing.T) {
 	t.Parallel()
 	var sent atomic.Int32
 	var got atomic.Value // of []string, the header
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
+		w.Header().Set("X-Nomad-Index", "7")
 		got.Store(r.Header["Idempotency-Key"])
 		if sent.Add(1) == 1 && strings.HasPrefix(r.URL.Path, "/v1/lost") {
 			panic(http.ErrAbortHandler)

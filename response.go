@@ -47,8 +47,6 @@ func readBody(ctx context.Context, into *bytes.Buffer, body io.Reader, limit int
 func (r *request) check(ctx context.Context, res *http.Response) error {
 	contentType := res.Header.Get("Content-Type")
 	switch {
-	case r.isMadeUp(res):
-		return failure{error: errMadeUp, passes: true}
 	case res.StatusCode >= 400, res.StatusCode >= 300 && !r.isLent:
 		return r.failureOf(ctx, res)
 	case r.isLent:
@@ -59,45 +57,6 @@ func (r *request) check(ctx context.Context, res *http.Response) error {
 		return fmt.Errorf("%w: status %d", ErrInvalidResponse, res.StatusCode)
 	}
 	return unzip(res)
-}
-
-// errMadeUp reports a response that must not be used, not even by other code.
-var errMadeUp = errors.New("nomad: the agent has sent an empty response without asking a server, as one does that is being stopped")
-
-var (
-	// saysNoLeader has the endpoints that never say whether there is a leader. Nomad forgot them.
-	saysNoLeader = regexp.MustCompile(`^/v1/(volumes/(external|snapshot)|acl/policy/self|job/.+/revert)$`)
-
-	// unanswered and undone have paths, each with a body that no server sends for it. The first are of endpoints without an index. The
-	// second are of changes, which have one when they are done.
-	unanswered = regexp.MustCompile(`^/v1/(status/leader ""|status/peers \[\]|regions null|(agent/members|operator/(raft/configuration|autopilot/health)) ` + zeroValues + `)$`)
-	undone     = regexp.MustCompile(`^/v1/(var/.+ (null)?|(jobs|job/.+/dispatch) ` + zeroValues + `)$`)
-)
-
-const zeroValues = `\{("\w+":(0|false|null|""),?){2,}\}`
-
-// isMadeUp reports whether an agent has responded without asking a server. A client agent that is being stopped does so: its lists are
-// empty, a job that exists is not found, and one that it did not register has the status 200. Without stale in the query, neither is the
-// response of a server that sees no leader.
-func (r *request) isMadeUp(res *http.Response) bool {
-	isStale := r.query.Has("stale") && r.query.Get("stale") != "false"
-	if knowsLeader := res.Header.Get("X-Nomad-KnownLeader"); knowsLeader != "" {
-		isUnset := res.Header.Get("X-Nomad-LastContact") == "0" // which is the time since a server has heard of the leader
-		return knowsLeader == "false" && (isUnset || !isStale) && !saysNoLeader.MatchString(r.path)
-	}
-	index := res.Header.Get("X-Nomad-Index")
-	if index != "" && index != "0" || res.ContentLength < 0 || res.ContentLength > 256 || res.StatusCode < 200 {
-		return false
-	}
-	text := make([]byte, res.ContentLength)
-	n, _ := io.ReadFull(res.Body, text)
-	text = text[:n]
-	res.Body = body{io.MultiReader(bytes.NewReader(text), res.Body), res.Body}
-	response := r.path + " " + string(bytes.TrimSpace(text))
-	if index == "0" {
-		return undone.MatchString(response)
-	}
-	return !isStale && unanswered.MatchString(response)
 }
 
 // unzip decompresses the body of a response.

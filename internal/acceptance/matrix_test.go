@@ -213,6 +213,10 @@ func (c *faulty) readRequest() bool {
 			c.say(whole("200 OK", "text/plain", ""))
 			return false
 		}
+		if bytes.HasPrefix(head, []byte("GET /v1/regions")) { // the question after an empty response
+			c.say(whole("200 OK", "application/json", `["global"]`))
+			return false
+		}
 	}
 	return true
 }
