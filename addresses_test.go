@@ -447,6 +447,14 @@ func TestSeveralAddressesReached(t *testing.T) {
 	}
 }
 
+// noLeaderAfter says after some time that there is no leader.
+func noLeaderAfter(wait time.Duration) nomadtest.Fault {
+	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+		time.Sleep(wait)
+		http.Error(w, "No cluster leader", http.StatusInternalServerError)
+	}
+}
+
 // TestAttempts counts the requests that reach an agent when each fails. docs/limits.md has these numbers.
 func TestAttempts(t *testing.T) {
 	for _, row := range []struct {
@@ -458,7 +466,8 @@ func TestAttempts(t *testing.T) {
 		{"a proxy has lost the agent", nomadtest.Status(502, ""), true, true},
 		{"the connection is lost", nomadtest.Reset(), true, true},
 		{"the agent is full", nomadtest.Status(429, ""), false, true},
-		{"the agent has waited for a leader", nomadtest.Status(500, "No cluster leader"), false, false},
+		{"the agent has waited for a leader", noLeaderAfter(5 * time.Second), false, false},
+		{"the agent is being stopped, and does not wait for a leader", noLeaderAfter(0), false, true},
 	} {
 		for i := range 16 {
 			method, addresses, retries, isLent := []string{"GET", "PUT"}[i%2], []int{1, 3}[i/2%2], i/4%2, i/8%2 == 1

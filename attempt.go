@@ -53,6 +53,9 @@ func (t *transport) exchange(ctx context.Context, r *request) (*http.Response, e
 		return res, failure{error: errMadeUp, passes: true}
 	}
 	err = r.check(ctx, res)
+	if response, ok := err.(*APIError); ok {
+		response.took = time.Since(began)
+	}
 	if err == nil && r.receive != nil {
 		err = r.receive(ctx, res)
 	}

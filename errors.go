@@ -49,8 +49,8 @@ var (
 	// ErrClientOnly reports that only a client agent can answer the request, and that the agent is not a client.
 	ErrClientOnly = errors.New("nomad: the agent is not a client")
 
-	// ErrNoLeader reports that the region has no leader. Servers wait 5 s for a leader before they say so. It is also an
-	// ErrUnavailable.
+	// ErrNoLeader reports that the region has no leader. Servers wait 5 s for a leader before they say so, unless they are being
+	// stopped. It is also an ErrUnavailable.
 	ErrNoLeader = errors.New("nomad: no cluster leader")
 
 	// ErrTooManyRequests reports that the agent has reached its connection limit for this client's IP address, or that a proxy limits
@@ -106,6 +106,7 @@ type APIError struct {
 	hint       string
 	kinds      []error
 	retryAfter time.Duration // how long the response asks to wait
+	took       time.Duration // until the response arrived
 }
 
 // Error returns the request, the status, the message and, where it helps, an explanation.

@@ -52,7 +52,7 @@ func TestUnavailable(t *testing.T) {
 		{500, "node is not the leader", true, 2},
 		{500, "rpc error: leadership lost while committing log", true, 2},
 		{500, "No servers", true, 2},
-		{500, "No cluster leader", true, 1},
+		{500, "No cluster leader", true, 2}, // at once, so the agent has not waited for one
 		{429, "slow down", true, 2},
 		{502, "", true, 2},
 		{503, "", true, 2},

@@ -475,8 +475,8 @@ func WithCompression(enabled bool) Option {
 
 // WithRetries sets how often a request is sent again after a temporary failure (ErrUnavailable). The default is DefaultRetries.
 //
-// A request that is not idempotent is sent again only if the agent cannot have acted on it. After ErrNoLeader no request is sent again,
-// because the agent has already waited for a leader. With WithAddresses, a request has failed when the other agents have failed too.
+// A request that is not idempotent is sent again only if the agent cannot have acted on it. After ErrNoLeader a request is sent again
+// only if the agent has not already waited for a leader. With WithAddresses, a request has failed when the other agents have failed too.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {

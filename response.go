@@ -272,9 +272,16 @@ func isUnsent(err error) bool {
 	return errors.As(err, &failed) && failed.unsent
 }
 
+// leaderWait is how long a response takes at least if the agent has waited for a leader. Servers wait 5 s, unless they are being stopped.
+const leaderWait = 4 * time.Second
+
 // hasWaited reports whether a failure came after a long wait for its end, by the agent or by the pool of connections.
 func hasWaited(err error) bool {
-	return errors.Is(err, ErrNoLeader) || errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse)
+	var response *APIError
+	if errors.As(err, &response) {
+		return response.Is(ErrNoLeader) && response.took >= leaderWait
+	}
+	return errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse)
 }
 
 // decodeResponse decodes the body of a response into out.
