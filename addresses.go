@@ -17,6 +17,7 @@ import (
 type agents struct {
 	urls      []*url.URL
 	transport *transport
+	outages   outages
 
 	inUse   atomic.Pointer[report]
 	region  atomic.Pointer[region] // that all agents belong to; nil until one of them names servers
@@ -193,6 +194,40 @@ func (a *agents) checkWhile(waiting context.Context, r *request, current *report
 	}
 }
 
+// checkPause is the time between two checks while requests wait for the cluster.
+const checkPause = 250 * time.Millisecond
+
+// await waits for the end of the outage that concerns a request. All requests that wait share their checks. It returns nil if the request can be sent, or else
+// the outage: it is long, or there is no time left.
+func (a *agents) await(ctx context.Context, r *request) *outage {
+	current := a.outages.concerning(r)
+	if current == nil || current.Load() == nil {
+		return nil
+	}
+	ctx, cancel := context.WithDeadline(ctx, r.deadline.Add(-checkPause/5)) // a little early, so that the error tells what has failed
+	defer cancel()
+	defer context.AfterFunc(a.transport.open, cancel)()
+	for {
+		a.check(ctx, r.settings, checkPause)
+		lasting := current.Load()
+		if lasting == nil || lasting.isLong(r) || ctx.Err() != nil {
+			return lasting
+		}
+		if r.idempotent && !a.outages.isAnswered.Load() && lasting.takeTurn() {
+			return nil // a proxy may forward the request, but not the check
+		}
+		sleep(ctx, checkPause)
+	}
+}
+
+// sleep waits for some time, or until the context ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
+
 // trusted is how long an agent that sees a leader is used without another check. Servers take longer to list others as failed.
 const trusted = 10 * time.Second
 
@@ -213,14 +248,49 @@ func (a *agents) check(ctx context.Context, s *settings, maxAge time.Duration) {
 		}
 		a.checked = time.Now()
 		go func() { // it ends after a few seconds, and not with the request: others need its result
-			a.choose(s)
+			a.runCheck(s)
 			<-a.checks
 		}()
 	}
 }
 
-// choose leaves the agent in use if another one is better three times in a row.
-func (a *agents) choose(s *settings) {
+// runCheck chooses the agent to use, and ends the outages that are over. A check that is refused, as by a proxy that forwards only some paths, ends them too:
+// there is nothing to wait for.
+func (a *agents) runCheck(s *settings) {
+	ofAgents, ofLeader := a.outages.ofAgents.Load(), a.outages.ofLeader.Load() // it says nothing about those that begin later
+	best := a.choose(s)
+	if best == nil {
+		return
+	}
+	err := best.err
+	isAnswered := !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNoLeader)
+	a.outages.isAnswered.Store(isAnswered)
+	if isAnswered {
+		a.outages.ofAgents.CompareAndSwap(ofAgents, nil)
+	}
+	if err == nil && ofLeader != nil {
+		err = a.reachLeader(s, best.agent)
+	}
+	if !errors.Is(err, ErrUnavailable) {
+		a.outages.ofLeader.CompareAndSwap(ofLeader, nil)
+	}
+}
+
+// reachLeader returns an error unless an agent can pass a request on to the leader. Servers go on naming a leader for a second or two after it has died.
+func (a *agents) reachLeader(s *settings, agent *url.URL) error {
+	ctx, cancel := withProbeLimit(a.transport.open)
+	defer cancel()
+	return a.transport.query(ctx, s, agent, "/v1/status/leader", nil, new(string))
+}
+
+// withProbeLimit gives an agent a second to respond.
+func withProbeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, time.Second, &cause{context.DeadlineExceeded, time.Second})
+}
+
+// choose leaves the agent in use if another one is better three times in a row. It returns the report of the agent that is in use then, or nil if the Client
+// has been closed.
+func (a *agents) choose(s *settings) *report {
 	ctx, old := a.transport.open, a.inUse.Load()
 	var own, best *report
 	for n := range 3 {
@@ -228,7 +298,7 @@ func (a *agents) choose(s *settings) {
 			select {
 			case <-time.After(time.Duration(n) * time.Second):
 			case <-ctx.Done():
-				return
+				return nil
 			}
 		}
 		own = a.probe(ctx, s, old.agent)
@@ -251,20 +321,21 @@ func (a *agents) choose(s *settings) {
 	if best != own {
 		s.logger.Warn("nomad: another agent is in use", "from", old.agent.String(), "to", best.agent.String(), "error", own.err)
 	}
+	return best
 }
 
-// probe asks an agent for the leader and the servers of its region. It has a second to respond.
+// probe asks an agent for the leader and the servers of its region.
 func (a *agents) probe(ctx context.Context, s *settings, agent *url.URL) *report {
-	ctx, cancel := context.WithTimeoutCause(ctx, time.Second, &cause{context.DeadlineExceeded, time.Second})
+	ctx, cancel := withProbeLimit(ctx)
 	defer cancel()
 	found := &report{agent: agent}
 	isInUse := agent == a.inUse.Load().agent
-	err := a.transport.query(ctx, s, agent, "/v1/status/leader", &found.leader)
+	err := a.transport.query(ctx, s, agent, "/v1/status/leader", stale, &found.leader)
 	if err == nil {
 		err = a.checkRegion(ctx, s, agent)
 	}
 	if err == nil && found.leader == "" {
-		err = &requestError{"nomad: " + agent.String() + " sees no leader", ErrNoLeader}
+		err = &requestError{"nomad: " + agent.String() + " sees no leader", errors.Join(ErrNoLeader, ErrUnavailable)}
 	}
 	found.err = err
 	switch {
@@ -293,7 +364,7 @@ const regionAge = 10 * time.Minute
 // names servers too, and none of them is the same. A server that has not joined yet names none.
 func (a *agents) checkRegion(ctx context.Context, s *settings, agent *url.URL) error {
 	var servers []string
-	err := a.transport.query(ctx, s, agent, "/v1/status/peers", &servers)
+	err := a.transport.query(ctx, s, agent, "/v1/status/peers", stale, &servers)
 	known := a.region.Load()
 	if agent != a.inUse.Load().agent && known != nil && time.Since(known.at) < regionAge {
 		isKnown := func(server string) bool { return slices.Contains(known.servers, server) }

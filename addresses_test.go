@@ -277,9 +277,9 @@ func TestSeveralAddressesRoles(t *testing.T) {
 // TestSeveralAddressesOfRegions has a server of another region in the list, which would answer for its own.
 func TestSeveralAddressesOfRegions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(2), nomadtest.Servers(1, nomadtest.Region("eu")))
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
 		urls := urlsOf(cluster)
-		client := cluster.Client("server-1", nomad.WithAddresses(urls[0], urls[2], urls[1]), nomad.WithRegion("global"))
+		client := cluster.Client("server-1", nomad.WithAddresses(urls[0], urls[3], urls[1]), nomad.WithRegion("global"))
 		register := func() error {
 			_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/jobs", Body: struct{}{}}, nil)
 			return err
@@ -296,8 +296,8 @@ func TestSeveralAddressesOfRegions(t *testing.T) {
 		cluster.Agent("server-2").Stop()
 		err = register()
 		require.ErrorIs(t, err, nomad.ErrUnavailable)
-		assert.ErrorContains(t, err, urls[2]+" belongs to another region")
-		cluster.Agent("server-3").Inject(nomadtest.Status(502, ""), nomadtest.On("/v1/status/peers"))
+		assert.ErrorContains(t, err, urls[3]+" belongs to another region")
+		cluster.Agent("server-4").Inject(nomadtest.Status(502, ""), nomadtest.On("/v1/status/peers"))
 		require.ErrorIs(t, register(), nomad.ErrUnavailable)
 	})
 }

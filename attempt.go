@@ -53,9 +53,6 @@ func (t *transport) exchange(ctx context.Context, r *request) (*http.Response, e
 		return res, failure{error: errMadeUp, passes: true}
 	}
 	err = r.check(ctx, res)
-	if response, ok := err.(*APIError); ok {
-		response.took = time.Since(began)
-	}
 	if err == nil && r.receive != nil {
 		err = r.receive(ctx, res)
 	}
@@ -90,9 +87,12 @@ func (t *transport) isRunning(ctx context.Context, r *request) bool {
 	return true
 }
 
-// query asks an agent something about its cluster that requires no token and no leader.
-func (t *transport) query(ctx context.Context, s *settings, agent *url.URL, path string, out any) error {
-	r := s.newRequest(&endpoint{name: "WithAddresses", method: http.MethodGet, path: path}, url.Values{"stale": {"true"}})
+// stale is the query with which an agent answers by itself, also without a leader.
+var stale = url.Values{"stale": {"true"}}
+
+// query asks an agent something about its cluster that requires no token.
+func (t *transport) query(ctx context.Context, s *settings, agent *url.URL, path string, query url.Values, out any) error {
+	r := s.newRequest(&endpoint{name: "WithAddresses", method: http.MethodGet, path: path}, query)
 	r.agent, r.region = agent, "" // its own
 	var body bytes.Buffer
 	r.receive = func(ctx context.Context, res *http.Response) error {

@@ -19,7 +19,7 @@ import (
 // caller sends the requests of a Client. All requests take this way, including the requests of other code through HTTPClient:
 //
 //	do, open         a method of a Client, or a stream
-//	└─ send          again after a pause, up to WithRetries times
+//	└─ send          again when the cluster is back, up to WithRetries times
 //	   └─ ask        the agent in use, and then the others, once for each address
 //	      └─ attempt once: http.Client, the program's wrappers, agentconn
 //
@@ -33,7 +33,6 @@ type caller struct {
 	*settings
 	agents    *agents
 	transport *transport
-	budget    *retryBudget
 }
 
 // with returns a caller that is like c except for its settings.
@@ -108,26 +107,56 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 	if c.transport.open.Err() != nil {
 		return nil, ErrClosed
 	}
+	if err := c.holdBack(ctx, r); err != nil {
+		return nil, err
+	}
 	for n := 1; ; n++ {
 		r.token = c.currentToken()
 		started := time.Now()
 		res, err := c.agents.ask(ctx, r, once)
+		took := time.Since(started)
 		err = c.whyNoPath(ctx, r, err)
-		if _, again := r.after(err); !again || ctx.Err() != nil || n > c.retries || time.Since(started) > tooLong {
+		c.agents.outages.note(r, err)
+		if _, again := r.after(err); !again || ctx.Err() != nil || n > c.retries || took > c.tooLong(r) {
 			return res, err
 		}
-		wait := pause(n, err)
-		isTrouble := errors.Is(err, ErrUnavailable) // and no new token or certificate
-		if time.Until(r.deadline) < wait || isTrouble && !c.budget.take() {
+		wait := pause(n, took, err)
+		if time.Until(r.deadline) < wait {
+			return res, err
+		}
+		sleep(ctx, wait)
+		lasting := c.agents.await(ctx, r)
+		if lasting != nil && ctx.Err() == nil {
 			return res, err
 		}
 		drop(res)
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%w (%w)", causeOf(ctx), err)
 		}
 	}
+}
+
+// holdBack lets a request that cannot be repeated wait for the end of an outage. If it were sent now, its outcome could be unknown. In a long outage it is
+// sent anyway, because a Client whose checks cannot succeed has no other way to find out that the cluster is back.
+func (c *caller) holdBack(ctx context.Context, r *request) error {
+	current := c.agents.outages.concerning(r)
+	if r.idempotent || current == nil {
+		return nil
+	}
+	if o := current.Load(); o == nil || o.isLong(r) {
+		return nil
+	}
+	lasting := c.agents.await(ctx, r)
+	switch {
+	case ctx.Err() != nil:
+		return causeOf(ctx)
+	case c.transport.open.Err() != nil:
+		return ErrClosed
+	case lasting == nil || lasting.isLong(r):
+		return nil
+	}
+	reason := strings.TrimPrefix(lasting.reason, "nomad: ")
+	return failure{error: fmt.Errorf("the request was not sent, because the cluster is unavailable: %s", reason), unsent: true, passes: true}
 }
 
 // whyNoPath says of an error whether the region exists to which an agent has no path. Nomad says "No path to region" also while all its servers are down, and
@@ -158,42 +187,25 @@ func (c *caller) whyNoPath(ctx context.Context, r *request, err error) error {
 	return &explained
 }
 
-// tooLong is how long an attempt can take and still be repeated: a load balancer would end the next one as well.
-const tooLong = 30 * time.Second
+// tooLong returns how long an attempt can take and still be repeated.
+func (c *caller) tooLong(r *request) time.Duration {
+	if c.agents.outages.concerning(r) == nil {
+		return retryWait // the request does not wait for the cluster, and so it does not let an agent wait again either
+	}
+	return 30 * time.Second // a load balancer would end the next attempt as well
+}
 
-// pause returns how long to wait after n attempts: 0.1 s at first, twice as long each time, up to 2 s, and at least as long
-// as the response says. It takes some seconds until there is a new leader.
-func pause(n int, err error) time.Duration {
+// pause returns how long to wait after n attempts: 0.1 s at first, twice as long each time, up to 2 s, and at least as long as the response says.
+func pause(n int, took time.Duration, err error) time.Duration {
 	wait := min(100*time.Millisecond<<min(n-1, 10), 2*time.Second)
 	wait = time.Duration(float64(wait) * (.5 + rand.Float64())) // so that many clients do not come back at once
 	if response := (*APIError)(nil); errors.As(err, &response) {
 		wait = max(wait, response.retryAfter)
 		if response.StatusCode == http.StatusInternalServerError && errors.Is(err, ErrUnavailable) {
-			wait = max(wait, 2*time.Second)
+			wait = max(wait, 2*time.Second-took) // the agent may have lost a node or another region, which no check finds out
 		}
 	}
 	return wait
-}
-
-// retryBudget allows 100 retries, and one more each second, so that an agent in trouble does not get several times the
-// requests. A Client and its copies share one.
-type retryBudget struct {
-	mu   sync.Mutex
-	full time.Time // when all 100 are there again
-}
-
-func (b *retryBudget) take() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := time.Now()
-	if b.full.Before(now) {
-		b.full = now
-	}
-	if b.full.Sub(now) > 99*time.Second {
-		return false
-	}
-	b.full = b.full.Add(time.Second)
-	return true
 }
 
 // stallLimit is how long a stream may be silent while it is read. Agents send a heartbeat every second.

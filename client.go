@@ -49,7 +49,7 @@ func NewClient(opts ...Option) (*Client, error) {
 	if err != nil {
 		return nil, &argumentError{"nomad: " + err.Error()}
 	}
-	return newClient(&caller{s, newAgents(s.addresses, t), t, new(retryBudget)}), nil
+	return newClient(&caller{s, newAgents(s.addresses, t), t}), nil
 }
 
 func newClient(c *caller) *Client { return &Client{Agent: &Agent{c}, Status: &Status{c}, caller: c} }

@@ -233,6 +233,9 @@ func TestIdempotencyKey(t *testing.T) {
 	var sent atomic.Int32
 	var got atomic.Value // of []string, the header
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/v1/status/") { // the check after a failure
+			return
+		}
 		io.Copy(io.Discard, r.Body)
 		w.Header().Set("X-Nomad-Index", "7")
 		got.Store(r.Header["Idempotency-Key"])

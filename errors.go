@@ -106,7 +106,6 @@ type APIError struct {
 	hint       string
 	kinds      []error
 	retryAfter time.Duration // how long the response asks to wait
-	took       time.Duration // until the response arrived
 }
 
 // Error returns the request, the status, the message and, where it helps, an explanation.

@@ -475,8 +475,12 @@ func WithCompression(enabled bool) Option {
 
 // WithRetries sets how often a request is sent again after a temporary failure (ErrUnavailable). The default is DefaultRetries.
 //
-// A request that is not idempotent is sent again only if the agent cannot have acted on it. After ErrNoLeader a request is sent again
-// only if the agent has not already waited for a leader. With WithAddresses, a request has failed when the other agents have failed too.
+// Once an agent has responded to the Client, requests also wait for the cluster during an outage, such as an election: for up to 4 s for each
+// retry, which is 16 s by default. Changes that begin in that time are held back. When an outage lasts longer, calls fail at their first error
+// until the cluster is back. With 0, no request waits or is retried.
+//
+// A request that is not idempotent is sent again only if the agent cannot have acted on it. With WithAddresses, a request has failed when the
+// other agents have failed too.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {

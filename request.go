@@ -275,6 +275,9 @@ func (r *request) fullQuery() url.Values {
 	return withDefault(withDefault(r.query, "namespace", r.namespace), "region", r.region)
 }
 
+// isStale reports whether a server may answer the request from its own state, without the leader.
+func (r *request) isStale() bool { return r.query.Has("stale") && r.query.Get("stale") != "false" }
+
 // blockingWait returns how long an agent may hold a request until something changes; 0 if the query is not blocking.
 func blockingWait(query url.Values) time.Duration {
 	if index := query.Get("index"); index == "" || index == "0" {

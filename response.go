@@ -263,25 +263,13 @@ func (r *request) after(err error) (others, again bool) {
 	case isCertificate(err):
 		return isTemporary || isUnsent(err), r.settings.tls.hasFiles() // which may be replaced right now
 	}
-	return isTemporary || isUnsent(err), isTemporary && !hasWaited(err)
+	return isTemporary || isUnsent(err), isTemporary
 }
 
 // isUnsent reports whether a request has failed on the way to the agent.
 func isUnsent(err error) bool {
 	var failed failure
 	return errors.As(err, &failed) && failed.unsent
-}
-
-// leaderWait is how long a response takes at least if the agent has waited for a leader. Servers wait 5 s, unless they are being stopped.
-const leaderWait = 4 * time.Second
-
-// hasWaited reports whether a failure came after a long wait for its end, by the agent or by the pool of connections.
-func hasWaited(err error) bool {
-	var response *APIError
-	if errors.As(err, &response) {
-		return response.Is(ErrNoLeader) && response.took >= leaderWait
-	}
-	return errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse)
 }
 
 // decodeResponse decodes the body of a response into out.

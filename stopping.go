@@ -47,7 +47,7 @@ var (
 // trustIn looks for the trace of a server in a response: an index, what it knows of the leader, or any value in its document.
 func (r *request) trustIn(res *http.Response) trust {
 	index, knowsLeader := res.Header.Get("X-Nomad-Index"), res.Header.Get("X-Nomad-KnownLeader")
-	isStale := r.query.Has("stale") && r.query.Get("stale") != "false"
+	isStale := r.isStale()
 	hasLostLeader := knowsLeader == "false" && res.Header.Get("X-Nomad-LastContact") != "0"
 	switch {
 	case hasLostLeader && !isStale:
