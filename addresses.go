@@ -183,7 +183,7 @@ func (a *agents) checkWhile(waiting context.Context, r *request, current *report
 			return
 		}
 	}
-	if r.idempotent && waiting.Err() == nil {
+	if (r.idempotent || r.hasIdempotencyToken()) && waiting.Err() == nil {
 		end(&cause{err: errLeft})
 		return
 	}

@@ -120,7 +120,7 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 		if _, again := r.after(err); !again || ctx.Err() != nil || n > c.retries || took > c.tooLong(r) {
 			return res, err
 		}
-		wait := pause(n, took, err)
+		wait := r.pause(n, took, err)
 		if time.Until(r.deadline) < wait {
 			return res, err
 		}
@@ -136,7 +136,7 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 	}
 }
 
-// holdBack lets a request that cannot be repeated wait for the end of an outage. If it were sent now, its outcome could be unknown. In a long outage it is
+// holdBack lets a request that is not idempotent wait for the end of an outage. If it were sent now, its outcome could be unknown. In a long outage it is
 // sent anyway, because a Client whose checks cannot succeed has no other way to find out that the cluster is back.
 func (c *caller) holdBack(ctx context.Context, r *request) error {
 	current := c.agents.outages.concerning(r)
@@ -195,8 +195,11 @@ func (c *caller) tooLong(r *request) time.Duration {
 	return 30 * time.Second // a load balancer would end the next attempt as well
 }
 
+// leaderWait is how long a server holds a request while there is no leader. It goes on doing so when the connection has been lost.
+const leaderWait = 5 * time.Second
+
 // pause returns how long to wait after n attempts: 0.1 s at first, twice as long each time, up to 2 s, and at least as long as the response says.
-func pause(n int, took time.Duration, err error) time.Duration {
+func (r *request) pause(n int, took time.Duration, err error) time.Duration {
 	wait := min(100*time.Millisecond<<min(n-1, 10), 2*time.Second)
 	wait = time.Duration(float64(wait) * (.5 + rand.Float64())) // so that many clients do not come back at once
 	if response := (*APIError)(nil); errors.As(err, &response) {
@@ -204,6 +207,9 @@ func pause(n int, took time.Duration, err error) time.Duration {
 		if response.StatusCode == http.StatusInternalServerError && errors.Is(err, ErrUnavailable) {
 			wait = max(wait, 2*time.Second-took) // the agent may have lost a node or another region, which no check finds out
 		}
+	}
+	if r.mayHaveActed && r.hasIdempotencyToken() {
+		wait = max(wait, leaderWait) // so that the earlier attempt has ended
 	}
 	return wait
 }

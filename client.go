@@ -171,7 +171,7 @@ type Request struct {
 	Body any
 
 	// Idempotent says that the request can safely take effect more than once, so that it is retried like a GET. Nomad does not detect
-	// repeated requests, except for a job dispatch with the query parameter idempotency_token.
+	// repeated requests, except for a job dispatch with the query parameter idempotency_token, which is retried without this field.
 	Idempotent bool
 }
 

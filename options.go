@@ -479,8 +479,8 @@ func WithCompression(enabled bool) Option {
 // retry, which is 16 s by default. Changes that begin in that time are held back. When an outage lasts longer, calls fail at their first error
 // until the cluster is back. With 0, no request waits or is retried.
 //
-// A request that is not idempotent is sent again only if the agent cannot have acted on it. With WithAddresses, a request has failed when the
-// other agents have failed too.
+// A request that is not idempotent is sent again only if the agent cannot have acted on it, or if it dispatches a job with an
+// idempotency_token. With WithAddresses, a request has failed when the other agents have failed too.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {

@@ -275,6 +275,15 @@ func (r *request) fullQuery() url.Values {
 	return withDefault(withDefault(r.query, "namespace", r.namespace), "region", r.region)
 }
 
+// dispatchPath matches the endpoints that dispatch a job.
+var dispatchPath = regexp.MustCompile(`^/v1/job/.+/dispatch(/payload)?$`)
+
+// hasIdempotencyToken reports whether the request is a dispatch that Nomad recognizes when it comes again. It is not quite idempotent, because Nomad
+// recognizes it only once the earlier attempt has ended. Two at the same moment make two jobs, or from Nomad 1.11.2 on name a job that does not exist.
+func (r *request) hasIdempotencyToken() bool {
+	return r.query.Get("idempotency_token") != "" && dispatchPath.MatchString(r.path)
+}
+
 // isStale reports whether a server may answer the request from its own state, without the leader.
 func (r *request) isStale() bool { return r.query.Has("stale") && r.query.Get("stale") != "false" }
 

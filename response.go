@@ -245,15 +245,15 @@ func (ep *endpoint) meaningOf(status int, text string) (kinds []error, hint stri
 func isResponse(err error) bool { return errors.As(err, new(*APIError)) }
 
 // after decides what follows a failed attempt: with others, other agents get the request at once, and with again, it is sent again after a pause. If an agent
-// may have acted on a request, that is safe only if the request is idempotent.
+// may have acted on a request, that is safe only if the request is idempotent, or after a pause if it has an idempotency token.
 func (r *request) after(err error) (others, again bool) {
 	if err == nil || r.upload.hasBegun() { // the part of the body that was read is gone
 		return false, false
 	}
-	if r.mayHaveActed && !r.idempotent {
-		return false, false
-	}
 	isTemporary := errors.Is(err, ErrUnavailable)
+	if r.mayHaveActed && !r.idempotent {
+		return false, isTemporary && r.hasIdempotencyToken()
+	}
 	switch {
 	case errors.Is(err, ErrPermissionDenied):
 		// A server that has just started does not know the tokens yet, but others do.
