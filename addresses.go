@@ -15,12 +15,14 @@ import (
 
 // agents are the agents of a Client and its copies. One of them is in use.
 type agents struct {
-	urls      []*url.URL
+	given     []*url.URL
+	discovery *discovery // nil without WithDiscovery
 	transport *transport
 	outages   outages
 
 	inUse   atomic.Pointer[report]
-	region  atomic.Pointer[region] // that all agents belong to; nil until one of them names servers
+	latest  atomic.Pointer[report] // what the last check has found out about the agent in use
+	region  atomic.Pointer[region] // that all agents belong to; nil until one of them sees a leader
 	failed  atomic.Bool            // a request has failed since the last check
 	checks  chan struct{}          // holds one while the agent in use is checked
 	checked time.Time              // when the last check began; guarded by checks
@@ -36,6 +38,11 @@ type report struct {
 	// These end requests that wait for the agent in use.
 	use  period // until another agent is in use
 	term period // until there is another leader, or another agent is in use
+}
+
+// isAnswered reports whether the probe got an answer that waiting would not change, or was told that there is no leader.
+func (r *report) isAnswered() bool {
+	return !errors.Is(r.err, ErrUnavailable) || errors.Is(r.err, ErrNoLeader)
 }
 
 // period is a context with the function that ends it.
@@ -58,13 +65,28 @@ const (
 	seesLeader
 )
 
-func newAgents(urls []*url.URL, t *transport) *agents {
-	a := &agents{urls: urls, transport: t, checks: make(chan struct{}, 1)}
-	first := &report{agent: urls[0], use: newPeriod(context.Background())}
+func newAgents(s *settings, t *transport) *agents {
+	a := &agents{given: s.addresses, discovery: s.discovery, transport: t, checks: make(chan struct{}, 1)}
+	first := &report{agent: a.given[0], use: newPeriod(context.Background())}
 	first.term = newPeriod(first.use)
 	a.inUse.Store(first)
+	a.latest.Store(first)
 	return a
 }
+
+// urls returns the agents that can be used.
+func (a *agents) urls() []*url.URL {
+	if known := a.region.Load(); known != nil {
+		return known.urls
+	}
+	return a.given
+}
+
+// hasFailover reports whether there can be more than one agent.
+func (a *agents) hasFailover() bool { return len(a.given) > 1 || a.discovery != nil }
+
+// isDiscovered reports whether the Client knows an agent only from other agents.
+func (a *agents) isDiscovered(agent *url.URL) bool { return !slices.Contains(a.given, agent) }
 
 // change replaces the report about the agent in use, because that is another agent now, or it sees another leader.
 func (a *agents) change(old, next *report) {
@@ -83,14 +105,14 @@ func (a *agents) change(old, next *report) {
 // request.after allows that.
 func (a *agents) ask(ctx context.Context, r *request, send attempt) (*http.Response, error) {
 	r.agent = r.named
-	if len(a.urls) == 1 {
-		r.agent = a.urls[0]
+	if !a.hasFailover() {
+		r.agent = a.given[0]
 	}
 	if r.agent != nil {
 		return send(ctx, r)
 	}
 	var err error
-	for range a.urls {
+	for i := 0; i < len(a.urls()); i++ { // the first check can discover more
 		var res *http.Response
 		res, err = a.askInUse(ctx, r, send)
 		if others, _ := r.after(err); !others || ctx.Err() != nil {
@@ -115,7 +137,7 @@ type answer struct {
 // errors.
 func (a *agents) askOthers(ctx context.Context, r *request, send attempt, first answer) (*http.Response, error) {
 	errs := failures{first.err}
-	for _, agent := range a.urls {
+	for _, agent := range a.urls() {
 		if agent == first.agent {
 			continue
 		}
@@ -148,6 +170,10 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 	a.check(ctx, r.settings, maxAge)
 	current := a.inUse.Load()
 	r.agent = current.agent
+	if latest := a.latest.Load(); latest.agent == r.agent && latest.rank == isUnusable && a.isDiscovered(r.agent) {
+		a.failed.Store(true)
+		return nil, failure{error: latest.err, unsent: true, passes: true} // its address may belong to somebody else by now
+	}
 	ctx, end := context.WithCancelCause(agentconn.WithOthers(ctx))
 	waiting := newPeriod(ctx)
 	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting, r, current, end) })
@@ -166,14 +192,14 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 }
 
 // checkWhile checks the agent while a request waits for it, and ends the request if another agent is in use. A stream on which something arrives needs no
-// check.
+// check, except to discover servers.
 func (a *agents) checkWhile(waiting context.Context, r *request, current *report, end context.CancelCauseFunc) {
 	left := current.use
 	if r.idempotent && !r.endless { // the agent may have passed it on to the old leader
 		left = current.term
 	}
 	for pause := time.Second; left.Err() == nil; pause = min(2*pause, trusted) {
-		if !r.hasArrived.Swap(false) {
+		if hasArrived := r.hasArrived.Swap(false); !hasArrived || a.discovery != nil {
 			a.check(waiting, r.settings, time.Second)
 		}
 		select {
@@ -213,7 +239,7 @@ func (a *agents) await(ctx context.Context, r *request) *outage {
 		if lasting == nil || lasting.isLong(r) || ctx.Err() != nil {
 			return lasting
 		}
-		if r.idempotent && !a.outages.isAnswered.Load() && lasting.takeTurn() {
+		if r.idempotent && !a.latest.Load().isAnswered() && lasting.takeTurn() {
 			return nil // a proxy may forward the request, but not the check
 		}
 		sleep(ctx, checkPause)
@@ -262,12 +288,11 @@ func (a *agents) runCheck(s *settings) {
 	if best == nil {
 		return
 	}
-	err := best.err
-	isAnswered := !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNoLeader)
-	a.outages.isAnswered.Store(isAnswered)
-	if isAnswered {
+	a.latest.Store(best)
+	if best.isAnswered() {
 		a.outages.ofAgents.CompareAndSwap(ofAgents, nil)
 	}
+	err := best.err
 	if err == nil && ofLeader != nil {
 		err = a.reachLeader(s, best.agent)
 	}
@@ -303,7 +328,7 @@ func (a *agents) choose(s *settings) *report {
 		}
 		own = a.probe(ctx, s, old.agent)
 		best = own
-		for _, agent := range a.urls {
+		for _, agent := range a.urls() {
 			if agent == old.agent || best.rank == seesLeader {
 				continue
 			}
@@ -328,11 +353,14 @@ func (a *agents) choose(s *settings) *report {
 func (a *agents) probe(ctx context.Context, s *settings, agent *url.URL) *report {
 	ctx, cancel := withProbeLimit(ctx)
 	defer cancel()
+	if a.isDiscovered(agent) {
+		s = s.withoutHeaders()
+	}
 	found := &report{agent: agent}
 	isInUse := agent == a.inUse.Load().agent
 	err := a.transport.query(ctx, s, agent, "/v1/status/leader", stale, &found.leader)
 	if err == nil {
-		err = a.checkRegion(ctx, s, agent)
+		err = a.checkRegion(ctx, s, agent, found.leader != "")
 	}
 	if err == nil && found.leader == "" {
 		err = &requestError{"nomad: " + agent.String() + " sees no leader", errors.Join(ErrNoLeader, ErrUnavailable)}
@@ -347,36 +375,34 @@ func (a *agents) probe(ctx context.Context, s *settings, agent *url.URL) *report
 	return found
 }
 
-// region is what an agent has said about its region.
-type region struct {
-	agent   *url.URL
-	servers []string // their addresses, as they stand in Raft
-	at      time.Time
-}
-
-// regionAge is how long the servers of a region are remembered. While a program sends no requests, or only reads a stream, all of them may be replaced.
-const regionAge = 10 * time.Minute
-
 // checkRegion returns an error if an agent belongs to another region than the agent in use. It would answer for its own region, and may register jobs there
 // even if the request names another one.
 //
-// All addresses are of one region by contract, which is that of the first agent that names servers. Another agent is refused only if it contradicts that: it
-// names servers too, and none of them is the same. A server that has not joined yet names none.
-func (a *agents) checkRegion(ctx context.Context, s *settings, agent *url.URL) error {
+// All given addresses are of one region by contract, which is that of the first agent that sees a leader. Another one is refused only if it contradicts that:
+// it names servers too, and none of them is the same. A server that has not joined yet names none. A discovered agent has to show each time that it belongs.
+func (a *agents) checkRegion(ctx context.Context, s *settings, agent *url.URL, hasLeader bool) error {
 	var servers []string
 	err := a.transport.query(ctx, s, agent, "/v1/status/peers", stale, &servers)
 	known := a.region.Load()
-	if agent != a.inUse.Load().agent && known != nil && time.Since(known.at) < regionAge {
-		isKnown := func(server string) bool { return slices.Contains(known.servers, server) }
-		switch {
-		case err != nil: // it may be of another region
-			return err
-		case len(servers) > 0 && !slices.ContainsFunc(servers, isKnown):
-			return &requestError{fmt.Sprintf("nomad: %s belongs to another region or cluster: it names none of the servers that %s has named", agent, known.agent), ErrUnavailable}
-		}
+	isMember := true
+	switch {
+	case a.isDiscovered(agent):
+		isMember = known.hasMember(agent, servers)
+	case agent != a.inUse.Load().agent && known != nil && time.Since(known.at) < regionAge:
+		isMember = err == nil && (len(servers) == 0 || known.hasAny(servers))
 	}
-	if len(servers) > 0 {
-		a.region.Store(&region{agent, servers, time.Now()})
+	switch {
+	case !isMember && err != nil: // it may be of another region
+		return err
+	case !isMember:
+		return &requestError{fmt.Sprintf("nomad: %s belongs to another region or cluster: it names none of the servers that %s has named", agent, known.agent), ErrUnavailable}
+	case !hasLeader || len(servers) == 0: // a server that has been removed still names the servers of that time
+		return nil
 	}
+	urls := a.given
+	if a.discovery != nil {
+		urls = a.discovery.urlsOf(servers, a.given, a.urls())
+	}
+	a.region.Store(&region{agent, servers, time.Now(), urls})
 	return nil
 }

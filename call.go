@@ -39,8 +39,8 @@ type caller struct {
 func (c *caller) with(s *settings) *caller {
 	other := *c
 	other.settings = s
-	if !slices.Equal(s.addresses, c.addresses) {
-		other.agents = newAgents(s.addresses, c.transport)
+	if !slices.Equal(s.addresses, c.addresses) || s.discovery != c.discovery {
+		other.agents = newAgents(s, c.transport)
 	}
 	return &other
 }
@@ -50,7 +50,7 @@ func addressOf(c *caller) string {
 	switch {
 	case c == nil:
 		return ""
-	case len(c.addresses) > 1:
+	case c.agents.hasFailover():
 		return c.agents.inUse.Load().agent.String()
 	}
 	return c.address()

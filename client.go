@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -49,7 +50,7 @@ func NewClient(opts ...Option) (*Client, error) {
 	if err != nil {
 		return nil, &argumentError{"nomad: " + err.Error()}
 	}
-	return newClient(&caller{s, newAgents(s.addresses, t), t}), nil
+	return newClient(&caller{s, newAgents(s, t), t}), nil
 }
 
 func newClient(c *caller) *Client { return &Client{Agent: &Agent{c}, Status: &Status{c}, caller: c} }
@@ -57,12 +58,16 @@ func newClient(c *caller) *Client { return &Client{Agent: &Agent{c}, Status: &St
 // With creates a copy of the Client with other options, such as another token, region or address.
 //
 // The copy shares the connections of c, and is closed together with c. It cannot have other options for connections, such as WithTLS. For the
-// addresses of another region, also use WithRegion, because the copy keeps the region of c.
+// addresses of another region, also use WithRegion, because the copy keeps the region of c. A copy with other addresses does not keep
+// WithDiscovery.
 func (c *Client) With(opts ...Option) (*Client, error) {
 	s := *c.settings
 	s.header, s.reconnects = s.header.Clone(), ""
 	if err := s.apply(opts); err != nil {
 		return nil, err
+	}
+	if s.discovery == c.discovery && !slices.Equal(s.addresses, c.addresses) {
+		s.discovery = nil // a copy for one agent must not answer for another one
 	}
 	if s.socket != c.socket {
 		s.reconnects = "WithAddress to or from a unix socket"
@@ -95,8 +100,8 @@ func (c Client) Format(f fmt.State, _ rune) { io.WriteString(f, c.String()) }
 
 // Address returns the address of the agent, such as http://127.0.0.1:4646 or unix:///path/to/socket.
 //
-// With WithAddresses it always returns the first address, and String the one in use. Requests through HTTPClient to the first address go to
-// the agent in use.
+// With WithAddresses or WithDiscovery it always returns the first address, and String the one in use. Requests through HTTPClient to the
+// first address go to the agent in use.
 func (c *Client) Address() string { return c.address() }
 
 // Do sends a request to any endpoint of Nomad's API and decodes the JSON document of the response into out.

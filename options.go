@@ -36,6 +36,7 @@ type Option func(*settings) error
 type settings struct {
 	addresses   []*url.URL // of the agents, with no slash at the end. They may have no scheme until all options are applied
 	socket      string     // the path of a unix socket, in place of the host
+	discovery   *discovery // nil without WithDiscovery
 	serverName  string     // in the agent's certificate, in place of one of Nomad's in tls
 	region      string
 	namespace   string
@@ -79,6 +80,9 @@ func (s *settings) apply(opts []Option) error {
 		if s.tls != nil || s.tlsConfig != nil {
 			address.Scheme = "https"
 		}
+	}
+	if s.discovery != nil && s.socket != "" {
+		errs = append(errs, errors.New("WithDiscovery: it cannot be combined with a unix socket"))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return &argumentError{"nomad: " + strings.ReplaceAll(err.Error(), "\n", "\nnomad: ")}
@@ -165,6 +169,30 @@ func WithAddress(addr string) Option {
 func WithAddresses(addresses ...string) Option {
 	return func(s *settings) error { return named("WithAddresses", s.setAddresses(addresses...)) }
 }
+
+// WithDiscovery makes the Client discover the servers of its region and use them for failover, as with WithAddresses. Then one address is
+// enough, such as that of a server, of the local agent or a DNS name, and all servers can be replaced while the program runs.
+//
+// port is the HTTP port of the servers; 0 stands for the port of the first address. The Client uses the IP addresses that the servers have in
+// Raft, with the scheme of the first address. With Nomad's own certificates, set TLS.ServerName. A unix socket cannot be combined with it.
+//
+// The Client sends its token to hosts that an agent names, so use https unless you trust the network. A discovered server gets the token, the
+// password and the headers of WithHeader only after it has shown that it belongs to the region.
+//
+// The list of servers is renewed every 10 s while there are requests. The given addresses are never forgotten: they are what is left if all
+// servers are replaced while the program sends no request.
+func WithDiscovery(port int) Option {
+	return func(s *settings) error {
+		if port < 0 || port > math.MaxUint16 {
+			return fmt.Errorf("WithDiscovery(%d): want a port from 1 to 65535, or 0 for the port of the address", port)
+		}
+		s.discovery = &discovery{port}
+		return nil
+	}
+}
+
+// discovery is what WithDiscovery sets.
+type discovery struct{ port int }
 
 // setAddresses sets the addresses in texts, each of which can be a list.
 func (s *settings) setAddresses(texts ...string) error {

@@ -15,8 +15,7 @@ type outages struct {
 	ofLeader atomic.Pointer[outage] // nil while there is none
 	ofAgents atomic.Pointer[outage]
 
-	hasWorked  atomic.Bool // an agent has responded to a request. Until then, the address may be mistyped
-	isAnswered atomic.Bool // an agent has answered the last check, whether it sees a leader or not
+	hasWorked atomic.Bool // an agent has responded to a request. Until then, the address may be mistyped
 }
 
 // outage is a time in which requests fail.

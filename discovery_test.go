@@ -1,0 +1,241 @@
+package nomad_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// hosts gives agents of nomadtest, which all have one IP address, an address each: the agent with number n is at 192.0.2.n:4646.
+type hosts struct {
+	mu     sync.Mutex
+	agents map[int]*nomadtest.Agent
+}
+
+func hostsOf(cluster *nomadtest.Cluster) *hosts {
+	h := &hosts{agents: map[int]*nomadtest.Agent{}}
+	for i, agent := range cluster.Agents() {
+		h.put(i+1, agent)
+	}
+	return h
+}
+
+func (h *hosts) put(n int, agent *nomadtest.Agent) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.agents[n] = agent
+}
+
+// find returns the agent at an address, or nil, and what turns the RPC addresses of all agents into those of their hosts.
+func (h *hosts) find(address string) (found *nomadtest.Agent, toHosts *strings.Replacer) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var pairs []string
+	for n, agent := range h.agents {
+		pairs = append(pairs, agent.RPCAddr(), fmt.Sprintf("192.0.2.%d:4647", n))
+		if address == fmt.Sprintf("192.0.2.%d:4646", n) {
+			found = agent
+		}
+	}
+	return found, strings.NewReplacer(pairs...)
+}
+
+func (h *hosts) wrap(next http.RoundTripper) http.RoundTripper {
+	return roundTripFunc(func(req *http.Request) (*http.Response, error) {
+		agent, toHosts := h.find(req.URL.Host)
+		if agent == nil {
+			return nil, &net.OpError{Op: "dial", Err: errors.New("no route to host")}
+		}
+		req = req.Clone(req.Context())
+		_, req.URL.Host, _ = strings.Cut(agent.URL(), "://")
+		res, err := next.RoundTrip(req)
+		if err != nil || !strings.HasPrefix(req.URL.Path, "/v1/status/") {
+			return res, err
+		}
+		defer res.Body.Close()
+		text, err := io.ReadAll(res.Body)
+		res.Body, res.ContentLength = io.NopCloser(strings.NewReader(toHosts.Replace(string(text)))), -1
+		return res, err
+	})
+}
+
+// client returns a Client that knows only the agent with number 1.
+func (h *hosts) client(t *testing.T, opts ...nomad.Option) *nomad.Client {
+	all := []nomad.Option{nomad.WithDiscovery(0), nomad.WithAddress("192.0.2.1:4646"), nomad.WithTransport(h.wrap)}
+	return clientOf(t, append(all, opts...)...)
+}
+
+// replace replaces three servers with three new ones, and calls between after each step.
+func (h *hosts) replace(cluster *nomadtest.Cluster, order []int, between func()) {
+	for _, n := range order {
+		h.put(n+3, cluster.AddServer(fmt.Sprint("server-", n+3)))
+		between()
+		cluster.Agent(fmt.Sprint("server-", n)).Leave()
+		between()
+	}
+}
+
+// nameOf returns the name of the server that a Client uses.
+func nameOf(t *testing.T, client *nomad.Client) string {
+	members, err := client.Agent.Members(t.Context())
+	require.NoError(t, err)
+	return members.ServerName
+}
+
+// TestDiscovery replaces all servers while a program reads each second, also with Nomad's certificates.
+func TestDiscovery(t *testing.T) {
+	for _, hasTLS := range []bool{false, true} {
+		for _, order := range [][]int{{1, 2, 3}, {3, 2, 1}} {
+			synctest.Test(t, func(t *testing.T) {
+				options := []nomadtest.Option{nomadtest.Servers(3), nomadtest.ACLs(), nomadtest.RealDelays()}
+				if hasTLS {
+					options = append(options, nomadtest.MutualTLS())
+				}
+				cluster := nomadtest.New(t, options...)
+				opts := []nomad.Option{nomad.WithToken(nomadtest.ManagementToken)}
+				if hasTLS {
+					files := cluster.TLS()
+					files.ServerName = "server.global.nomad"
+					opts = append(opts, nomad.WithTLS(files))
+				}
+				h := hostsOf(cluster)
+				client := h.client(t, opts...)
+				h.replace(cluster, order, func() {
+					for range 15 {
+						res, err := client.HTTPClient().Get(client.Address() + "/v1/jobs")
+						require.NoError(t, err)
+						res.Body.Close()
+						require.Equal(t, http.StatusOK, res.StatusCode)
+						time.Sleep(time.Second)
+					}
+				})
+				assert.Contains(t, []string{"server-4", "server-5", "server-6"}, nameOf(t, client))
+				assert.NotContains(t, client.String(), client.Address())
+			})
+		}
+	}
+}
+
+// TestDiscoveryWithStream has a program that only reads a busy stream, from the server that is replaced last.
+func TestDiscoveryWithStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		h := hostsOf(cluster)
+		client := h.client(t)
+		log, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+		require.NoError(t, err)
+		defer log.Close()
+		go io.Copy(io.Discard, log)
+		h.replace(cluster, []int{3, 2, 1}, func() { time.Sleep(time.Minute) })
+		assert.NotEqual(t, "server-1", nameOf(t, client))
+	})
+}
+
+// TestDiscoveryKeepsGiven has a program that sends nothing while all servers are replaced. Its address leads to one of the new ones then.
+func TestDiscoveryKeepsGiven(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		h := hostsOf(cluster)
+		client := h.client(t)
+		nameOf(t, client)
+		cluster.Agent("server-1").Stop()
+		assert.Equal(t, "server-2", nameOf(t, client))
+		h.replace(cluster, []int{1, 2, 3}, func() { time.Sleep(time.Hour) })
+		h.put(1, cluster.Agent("server-6"))
+		assert.Equal(t, "server-6", nameOf(t, client))
+	})
+}
+
+// TestDiscoveryOfStranger gives the IP addresses of discovered servers to another cluster: that of the one in use, and that of another one.
+func TestDiscoveryOfStranger(t *testing.T) {
+	for _, n := range []int{2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			stranger := nomadtest.New(t).Agent("server-1")
+			stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				assert.True(t, strings.HasPrefix(r.URL.Path, "/v1/status/"), r.URL.Path)
+				assert.Empty(t, r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Key"))
+				next(w, r)
+			})
+			h := hostsOf(cluster)
+			client := h.client(t, nomad.WithToken(nomadtest.ManagementToken), nomad.WithBasicAuth("user", "password"), nomad.WithHeader("X-Key", "secret"))
+			nameOf(t, client)
+			cluster.Agent("server-1").Stop()
+			assert.Equal(t, "server-2", nameOf(t, client))
+
+			cluster.Agent("server-2").Stop()
+			cluster.Agent("server-3").Stop()
+			h.put(n, stranger)
+			time.Sleep(time.Hour)
+			_, err := client.Agent.Members(t.Context())
+			assert.ErrorIs(t, err, nomad.ErrUnavailable)
+			assert.ErrorContains(t, err, "belongs to another region or cluster")
+			assert.NotEmpty(t, stranger.Requests())
+		})
+	}
+}
+
+// TestDiscoveryOfPort has a first address with another port than the servers, as that of a load balancer.
+func TestDiscoveryOfPort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		balancer := nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripFunc(func(req *http.Request) (*http.Response, error) {
+				if req.URL.Host == "nomad.invalid" {
+					req.URL.Host = "192.0.2.1:4646"
+				}
+				return next.RoundTrip(req)
+			})
+		})
+		client := hostsOf(cluster).client(t, balancer, nomad.WithAddress("http://nomad.invalid"), nomad.WithDiscovery(4646))
+		nameOf(t, client)
+		cluster.Agent("server-1").Stop()
+		assert.Equal(t, "server-2", nameOf(t, client))
+	})
+}
+
+// TestDiscoveryOfCopies has copies of a Client. One for a certain agent does not move to another one.
+func TestDiscoveryOfCopies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := hostsOf(cluster).client(t)
+		same, err := client.With(nomad.WithNamespace("web"))
+		require.NoError(t, err)
+		direct, err := client.With(nomad.WithAddress("192.0.2.1:4646"))
+		require.NoError(t, err)
+		nameOf(t, client)
+		nameOf(t, direct)
+		cluster.Agent("server-1").Stop()
+		assert.Equal(t, "server-2", nameOf(t, same))
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		_, err = direct.Agent.Members(ctx)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+	})
+}
+
+func TestWithDiscovery(t *testing.T) {
+	for want, opts := range map[string][]nomad.Option{
+		"want a port":          {nomad.WithDiscovery(-1)},
+		"WithDiscovery(65536)": {nomad.WithDiscovery(65536)},
+		"a unix socket":        {nomad.WithDiscovery(0), nomad.WithAddress("unix:///run/nomad.sock")},
+	} {
+		_, err := nomad.NewClient(opts...)
+		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+		assert.ErrorContains(t, err, want)
+	}
+}
