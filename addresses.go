@@ -359,7 +359,7 @@ func (a *agents) probe(ctx context.Context, s *settings, agent *url.URL) *report
 	found := &report{agent: agent}
 	isInUse := agent == a.inUse.Load().agent
 	err := a.transport.query(ctx, s, agent, "/v1/status/leader", stale, &found.leader)
-	if err == nil {
+	if err == nil && a.hasFailover() {
 		err = a.checkRegion(ctx, s, agent, found.leader != "")
 	}
 	if err == nil && found.leader == "" {

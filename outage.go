@@ -61,6 +61,7 @@ func (o *outages) note(r *request, err error) {
 	hasWorked := err == nil || isResponse(err) && !isTemporary
 	if hasWorked {
 		o.hasWorked.Store(true)
+		o.ofAgents.Store(nil) // whatever the request was for
 	}
 	current := o.concerning(r)
 	switch {
