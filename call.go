@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 // caller sends the requests of a Client. All requests take this way, including the requests of other code through HTTPClient:
@@ -125,7 +127,10 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 			return res, err
 		}
 		sleep(ctx, wait)
-		lasting := c.agents.await(ctx, r)
+		var lasting *outage
+		if !r.hasOnlyLostConnection(n, err) {
+			lasting = c.agents.await(ctx, r)
+		}
 		if lasting != nil && ctx.Err() == nil {
 			return res, err
 		}
@@ -134,6 +139,12 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 			return nil, fmt.Errorf("%w (%w)", causeOf(ctx), err)
 		}
 	}
+}
+
+// hasOnlyLostConnection reports whether a request is worth a retry without a check. One lost connection says little about the cluster, and a proxy that drops
+// each connection after one request would answer all checks and no retry.
+func (r *request) hasOnlyLostConnection(attempts int, err error) bool {
+	return attempts == 1 && r.idempotent && agentconn.IsLost(err)
 }
 
 // holdBack lets a request that is not idempotent wait for the end of an outage. If it were sent now, its outcome could be unknown. In a long outage it is

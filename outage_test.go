@@ -339,3 +339,14 @@ func TestIdempotencyTokenAtHungAgent(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+// TestLostConnectionNeedsNoCheck has a read whose connection is lost once.
+func TestLostConnectionNeedsNoCheck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBalanced(t)
+		b.agent.Inject(nomadtest.Reset(), nomadtest.Times(1))
+		require.NoError(t, b.read(t.Context()))
+		assert.Equal(t, 2, b.received("/v1/jobs"))
+		assert.Zero(t, b.received("/v1/status/"))
+	})
+}
