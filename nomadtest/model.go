@@ -89,6 +89,8 @@ type raft struct {
 	term   int
 	index  int
 	nodes  map[*machine]node
+
+	healthChecks int // how often the leader has reported the health of its servers
 }
 
 // node is an agent in client mode as the servers of its region know it.

@@ -137,12 +137,18 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 	}
 	return a.readState(r, management, func(s *machine, _ query) (any, error) {
 		raft, servers, voters, up := s.pool.raft(s.region), []server{}, []string{}, 0
+		raft.healthChecks++
 		for _, m := range s.pool.voters(s.region) {
 			if m.present() {
 				up++
 			}
+			// A real leader checks its followers every 2 s, and each response has another time. Here each request is such a check.
+			var contact time.Duration
+			if m.present() && !m.agent.isLeader() {
+				contact = 10*time.Millisecond + time.Duration(raft.healthChecks%10000)*time.Microsecond
+			}
 			servers = append(servers, server{
-				LastContact: "0s", ID: m.agent.id, Name: m.agent.fullName(), Address: m.agent.rpcAddr(), SerfStatus: m.status,
+				LastContact: contact.String(), ID: m.agent.id, Name: m.agent.fullName(), Address: m.agent.rpcAddr(), SerfStatus: m.status,
 				Version: m.agent.version, Leader: m.agent.isLeader(), LastTerm: raft.term, LastIndex: raft.index,
 				Healthy: m.present(), Voter: true, StableSince: m.agent.started.UTC().Format(time.RFC3339)})
 			voters = append(voters, m.agent.id)

@@ -20,13 +20,14 @@ import (
 // has all reasons against that.
 //
 // The region needs a leader that responds, and one more server than it needs for a quorum. And all servers that it has had must be
-// there: each is alive, votes, responds to the leader, and stores what the leader has. A server that has left counts too, until it is
-// removed with nomad server force-leave -prune, because Nomad takes one that has died for one that has left. What cannot be found out
-// is a reason too, such as an ACL token that the region does not know.
+// there: each is alive, votes, has responded to the leader after MayStop was called, and has stored what the leader had then. A server
+// that has left counts too, until it is removed with nomad server force-leave -prune, because Nomad takes one that has died for one
+// that has left. What cannot be found out is a reason too, such as an ACL token that the region does not know.
 //
 // A full disk shows when something is written, and Nomad itself does that once a minute.
 //
-// It takes about 2 s, and up to 10 s if a server does not respond. It requires the ACL capabilities node:read and operator:read.
+// It takes 2 to 4 s, 2 s more in a busy region, and up to 10 s if a server does not respond. It sends all requests to the agent of the
+// client, which may be a client agent or a load balancer. It requires the ACL capabilities node:read and operator:read.
 func MayStop(ctx context.Context, client *nomad.Client, region string) error {
 	regions, err := Regions(ctx, client, region)
 	if err != nil {
@@ -144,25 +145,27 @@ func Regions(ctx context.Context, client *nomad.Client, names ...string) ([]*Reg
 	if err != nil {
 		return nil, err
 	}
-	var regions []*Region
 	var known []string
+	servers := map[string][]nomad.Member{} // by region
 	for m := range members.All() {
-		if len(known) == 0 || known[len(known)-1] != m.Region() {
+		if servers[m.Region()] == nil {
 			known = append(known, m.Region())
-			regions = append(regions, &Region{Name: m.Region()})
 		}
-		r := regions[len(regions)-1]
-		r.Servers = append(r.Servers, RegionServer{Member: m})
+		servers[m.Region()] = append(servers[m.Region()], m)
 	}
 	for _, name := range names {
 		if !slices.Contains(known, name) {
 			return nil, fmt.Errorf("%w: there is no region %q, but %s", nomad.ErrNotFound, name, show.Line(strings.Join(known, ", ")))
 		}
 	}
-	regions = slices.DeleteFunc(regions, func(r *Region) bool { return len(names) > 0 && !slices.Contains(names, r.Name) })
+	var regions []*Region
 	var asking sync.WaitGroup
-	for _, r := range regions {
-		asking.Go(func() { r.ask(ctx, client) })
+	for _, name := range known {
+		if len(names) == 0 || slices.Contains(names, name) {
+			region := new(Region)
+			regions = append(regions, region)
+			asking.Go(func() { *region = ask(ctx, client, name, servers[name]) })
+		}
 	}
 	asking.Wait()
 	return regions, ctx.Err()
@@ -180,132 +183,216 @@ type raftServer struct {
 	Leader, Healthy, Voter bool
 }
 
-// ask fills in what the leader says. It asks its servers every 2 s, and goes on reporting the last response of one that has died. So
-// the leader is asked until each server has responded since the first time, and has stored what the leader had after that.
-func (r *Region) ask(ctx context.Context, client *nomad.Client) {
-	client, err := client.With(nomad.WithRegion(r.Name), nomad.WithTimeout(3*time.Second)) // Another leader is elected sooner.
-	if err != nil {
-		r.Problems = []error{err}
-		return
-	}
-	first, err := r.look(ctx, client)
-	now, end := first, time.Now().Add(7*time.Second)
-	var stored uint64
-	for r.judge(first, now, &stored) && err == nil && time.Now().Before(end) && ctx.Err() == nil {
-		select {
-		case <-time.After(300 * time.Millisecond):
-			now, err = r.look(ctx, client)
-		case <-ctx.Done():
+// server returns what the leader reports of the server with an ID, and whether it reports anything.
+func (r raft) server(id string) (raftServer, bool) {
+	for _, s := range r.Servers {
+		if s.ID == id {
+			return s, true
 		}
 	}
-	if err = cmp.Or(err, ctx.Err()); err != nil {
-		r.judge(first, raft{}, &stored)
-		r.FailureTolerance, r.Problems = nil, append(r.Problems, err)
+	return raftServer{}, false
+}
+
+// history has the reports that a leader has returned since the question was asked, the oldest first.
+//
+// A leader checks its servers in rounds, every 2 s. It publishes a report at the end of a round, and only then starts the next one.
+// For a server that did not respond, the report repeats the last response, and nothing says how old that is.
+type history []raft
+
+// latest returns the newest report, or an empty one.
+func (h history) latest() raft {
+	if len(h) == 0 {
+		return raft{}
 	}
-	for i := range r.Servers {
-		if s := &r.Servers[i]; s.Problem == silent {
-			s.Member.Status = nomad.StatusFailed
+	return h[len(h)-1]
+}
+
+// hasResponded reports whether a follower has responded to the leader after the question was asked.
+//
+// Each response has another LastContact, which is measured in nanoseconds. The first change can come from a round that was already
+// running when the question was asked. The second one comes from a round that started after that one had ended.
+func (h history) hasResponded(id string) bool {
+	changes := 0
+	for i := 1; i < len(h); i++ {
+		before, _ := h[i-1].server(id)
+		after, _ := h[i].server(id)
+		if after.LastContact != before.LastContact {
+			changes++
+		}
+	}
+	// A follower has "0s" if it has not heard from a leader since it started, or has never responded to this one.
+	latest, _ := h.latest().server(id)
+	return changes >= 2 && latest.LastContact != "0s"
+}
+
+// requiredIndex returns the Raft index that each server must have stored: the leader's, in the first round that is known to have
+// started after the question was asked. It returns 0 until there is such a round.
+func (h history) requiredIndex() uint64 {
+	for i, report := range h {
+		isNew := slices.ContainsFunc(report.Servers, func(s raftServer) bool { return h[:i+1].hasResponded(s.ID) })
+		leader := slices.IndexFunc(report.Servers, func(s raftServer) bool { return s.Leader })
+		if isNew && leader >= 0 {
+			return report.Servers[leader].LastIndex
+		}
+	}
+	return 0
+}
+
+// ask asks the leader of a region until its reports settle whether each of the members is well, or for 7 s. That is enough for three
+// rounds: a busy follower may need the third one to store what the leader had in the second.
+func ask(ctx context.Context, client *nomad.Client, name string, members []nomad.Member) Region {
+	client, err := client.With(nomad.WithRegion(name), nomad.WithTimeout(3*time.Second)) // Another leader is elected sooner.
+	if err != nil {
+		return unknown(name, members, "", err)
+	}
+	var reports history
+	var end time.Time
+	for {
+		report, leader, err := look(ctx, client)
+		if err != nil {
+			return unknown(name, members, leader, err)
+		}
+		if len(reports) == 0 {
+			end = time.Now().Add(7 * time.Second)
+		}
+		reports = append(reports, report)
+		region, isSettled := judge(name, members, reports)
+		if isSettled || !time.Now().Before(end) {
+			return region
+		}
+		select {
+		case <-time.After(300 * time.Millisecond):
+		case <-ctx.Done():
+			return unknown(name, members, "", ctx.Err())
 		}
 	}
 }
 
-const silent = "did not respond to the leader"
-
-// look asks the leader once.
-func (r *Region) look(ctx context.Context, client *nomad.Client) (now raft, err error) {
-	r.Leader = ""
+// look asks the leader once for its report. If there is none although a leader responds, it returns the leader's RPC address with the
+// error.
+func look(ctx context.Context, client *nomad.Client) (report raft, leader string, err error) {
 	var address string // A stale read does not wait for a leader. For some seconds it names one that has crashed.
 	_, err = client.Do(ctx, &nomad.Request{Path: "/v1/status/leader", Query: url.Values{"stale": {""}}}, &address)
 	if err == nil && address == "" {
-		return now, nomad.ErrNoLeader
+		return raft{}, "", nomad.ErrNoLeader
 	}
 	if err == nil {
-		_, err = client.Do(ctx, &nomad.Request{Path: "/v1/operator/autopilot/health"}, &now)
+		_, err = client.Do(ctx, &nomad.Request{Path: "/v1/operator/autopilot/health"}, &report)
 	}
 	switch {
-	case len(now.Servers) > 0:
-		return now, nil // An error says that one of them is unhealthy.
+	case len(report.Servers) > 0:
+		return report, "", nil // An error says that one of them is unhealthy.
 	case errors.Is(err, nomad.ErrPermissionDenied):
 		why := "the ACL token lacks operator:read"
-		if _, unknown := client.Do(ctx, &nomad.Request{Path: "/v1/acl/token/self"}, nil); errors.Is(unknown, nomad.ErrPermissionDenied) {
+		if _, refused := client.Do(ctx, &nomad.Request{Path: "/v1/acl/token/self"}, nil); errors.Is(refused, nomad.ErrPermissionDenied) {
 			why = "it does not know the ACL token"
 		}
 		err = fmt.Errorf("%s: %w", why, err)
 	case err == nil, errors.Is(err, nomad.ErrUnhealthy):
 		err = errors.New("the leader does not know its servers yet")
 	default:
-		return now, fmt.Errorf("no leader responds: %w", err)
+		return raft{}, "", fmt.Errorf("no leader responds: %w", err)
 	}
-	address, failed := client.Status.Leader(ctx) // The leader itself responds to this.
+	leader, failed := client.Status.Leader(ctx) // The leader itself responds to this.
 	if failed != nil {
-		return now, fmt.Errorf("no leader responds: %w", failed)
+		return raft{}, "", fmt.Errorf("no leader responds: %w", failed)
 	}
-	for _, s := range r.Servers {
-		if s.Member.IsLeader(address) {
-			r.Leader = s.Member.Name
-		}
-	}
-	return now, err
+	return raft{}, leader, err
 }
 
-// judge sets what is wrong, and reports whether that may be over in a moment. stored is what the leader had when a server had responded
-// since the first time, and 0 until then.
-func (r *Region) judge(first, now raft, stored *uint64) (waits bool) {
-	r.Problems, r.FailureTolerance = nil, &now.FailureTolerance
-	reports := map[string]raftServer{} // by ID
-	for _, s := range now.Servers {
-		reports[s.ID] = s
-		if s.Leader && *stored == 0 && slices.ContainsFunc(now.Servers, func(s raftServer) bool { return !s.Leader && s.respondedSince(first) }) {
-			*stored = s.LastIndex
-		}
-	}
+// unknown returns what gossip knows of a region whose leader gives no report. leader is its RPC address, or empty if none responds.
+func unknown(name string, members []nomad.Member, leader string, why error) Region {
+	region := Region{Name: name}
 	expected := 0
-	for i := range r.Servers {
-		s := &r.Servers[i]
-		n, _ := strconv.Atoi(s.Member.Tags["expect"])
+	for _, m := range members {
+		region.Servers = append(region.Servers, RegionServer{Member: m, Problem: gossipProblem(m)})
+		if leader != "" && m.IsLeader(leader) {
+			region.Leader = m.Name
+		}
+		n, _ := strconv.Atoi(m.Tags["expect"])
 		expected = max(expected, n)
-		report, inRaft := reports[s.Member.ID()]
+	}
+	// bootstrap_expect matters only for the first election. A region that has a leader may have been made smaller on purpose.
+	if region.Leader == "" && len(members) < expected {
+		region.Problems = append(region.Problems, fmt.Errorf("it has %d of the %d servers that bootstrap_expect asks for", len(members), expected))
+	}
+	region.Problems = append(region.Problems, why)
+	return region
+}
+
+// Problems that a later report of the leader can end.
+const (
+	silent    = "did not respond to the leader"
+	notStored = "did not store what the leader has: its disk may be full"
+	behind    = "fell behind the leader"
+)
+
+// judge returns a region as gossip and the reports of its leader show it, and whether waiting for another report is of no use.
+func judge(name string, members []nomad.Member, reports history) (region Region, isSettled bool) {
+	latest := reports.latest()
+	region = Region{Name: name}
+	isSettled = true
+	for _, m := range members {
+		report, inRaft := latest.server(m.ID())
 		contact, _ := time.ParseDuration(report.LastContact)
-		*s = RegionServer{Member: s.Member, InRaft: inRaft, Voter: report.Voter, Healthy: report.Healthy, LastContact: contact}
-		switch needsNoVote := s.Member.Tags["nonvoter"]+s.Member.Tags["ap_zone"] != ""; { // of Nomad Enterprise
-		case s.Member.Status == nomad.StatusLeft:
-			s.Problem = "left: start it, or remove it with nomad server force-leave -prune"
-		case s.Member.Status != nomad.StatusAlive:
-			s.Problem = string(s.Member.Status)
-		case len(now.Servers) == 0: // Problems says why.
-		case !report.Voter && !needsNoVote:
-			s.Problem = "cannot vote yet"
-		case !report.respondedSince(first):
-			s.Problem, waits = silent, true
-		case report.LastIndex < *stored:
-			s.Problem, waits = "did not store what the leader has: its disk may be full", true
-		case !report.Healthy:
-			s.Problem, waits = "fell behind the leader", true
+		problem := gossipProblem(m)
+		if problem == "" {
+			problem = raftProblem(m, reports)
+		}
+		if problem == silent {
+			m.Status = nomad.StatusFailed
+		}
+		if problem == silent || problem == notStored || problem == behind {
+			isSettled = false
 		}
 		if report.Leader {
-			r.Leader = s.Member.Name
+			region.Leader = m.Name
 		}
-		if s.Healthy = s.Healthy && s.Problem == ""; s.Healthy {
-			delete(reports, report.ID)
+		region.Servers = append(region.Servers, RegionServer{Member: m, InRaft: inRaft, Voter: report.Voter,
+			Healthy: report.Healthy && problem == "", LastContact: contact, Problem: problem})
+	}
+	tolerance := latest.FailureTolerance
+	for _, report := range latest.Servers {
+		isWell := slices.ContainsFunc(region.Servers, func(s RegionServer) bool { return s.Member.ID() == report.ID && s.Healthy })
+		if isWell {
+			continue
+		}
+		if report.Voter && report.Healthy { // For most of a minute the leader counts on one that has died.
+			tolerance = max(0, tolerance-1)
+		}
+		if !slices.ContainsFunc(members, func(m nomad.Member) bool { return m.Name == report.Name }) {
+			region.Problems = append(region.Problems, fmt.Errorf("%s is in Raft, and gone", show.Line(report.Name)))
 		}
 	}
-	if n := len(r.Servers); n < expected {
-		r.Problems = append(r.Problems, fmt.Errorf("it has %d of the %d servers that bootstrap_expect asks for", n, expected))
-	}
-	for _, report := range reports { // For most of a minute the leader counts on one that has died.
-		if report.Voter && report.Healthy {
-			now.FailureTolerance = max(0, now.FailureTolerance-1)
-		}
-		if !slices.ContainsFunc(r.Servers, func(s RegionServer) bool { return s.Member.Name == report.Name }) {
-			r.Problems = append(r.Problems, fmt.Errorf("%s is in Raft, and gone", show.Line(report.Name)))
-		}
-	}
-	return waits
+	region.FailureTolerance = &tolerance
+	return region, isSettled
 }
 
-// respondedSince reports whether a server has responded to the leader since an earlier report. It never does so after exactly the
-// same time without contact, unless that is none.
-func (s raftServer) respondedSince(first raft) bool {
-	return s.Leader || s.LastIndex > 0 && (s.LastContact == "0s" ||
-		!slices.ContainsFunc(first.Servers, func(before raftServer) bool { return before.ID == s.ID && before.LastContact == s.LastContact }))
+// gossipProblem returns what gossip knows to be wrong with a server, or an empty string.
+func gossipProblem(m nomad.Member) string {
+	switch m.Status {
+	case nomad.StatusAlive:
+		return ""
+	case nomad.StatusLeft:
+		return "left: start it, or remove it with nomad server force-leave -prune"
+	}
+	return string(m.Status)
+}
+
+// raftProblem returns what the reports of the leader leave in doubt about a server, or an empty string. The leader itself has
+// responded with each of them.
+func raftProblem(m nomad.Member, reports history) string {
+	report, inRaft := reports.latest().server(m.ID())
+	needsNoVote := m.Tags["nonvoter"] != "" || m.Tags["ap_zone"] != "" // in Nomad Enterprise
+	switch {
+	case !report.Voter && !needsNoVote:
+		return "cannot vote yet"
+	case !inRaft, !report.Leader && !reports.hasResponded(report.ID):
+		return silent
+	case report.LastIndex < reports.requiredIndex():
+		return notStored
+	case !report.Healthy:
+		return behind
+	}
+	return ""
 }

@@ -69,6 +69,31 @@ func TestMayStop(t *testing.T) {
 			report: func(_ int, l *leader) { l.Servers[2].LastContact = "50ms" },
 			want:   "^server-3.global did not respond to the leader; region global has no server to spare$",
 		},
+		"crashed after its response in a round that was published after the question": {
+			report: func(n int, l *leader) {
+				l.Servers[2].LastContact, l.Servers[2].LastIndex = fmt.Sprintf("%dms", 50+min(n, 1)), 200
+			},
+			want: "^server-3.global did not respond to the leader; region global has no server to spare$",
+		},
+		"restarted, and crashed before it had heard from the leader": {
+			report: func(_ int, l *leader) { l.Servers[2].LastContact, l.Servers[2].LastIndex = "0s", 200 },
+			want:   "^server-3.global did not respond to the leader; region global has no server to spare$",
+		},
+		"restarted after the question, and has not heard from the leader": {
+			report: func(n int, l *leader) {
+				if n >= 2 {
+					l.Servers[2].LastContact = "0s"
+				}
+			},
+			want: "^server-3.global did not respond to the leader; region global has no server to spare$",
+		},
+		"restarted, and back": {
+			report: func(n int, l *leader) {
+				if n == 0 {
+					l.Servers[2].LastContact = "0s"
+				}
+			},
+		},
 		"a former leader hangs": {
 			report: func(_ int, l *leader) {
 				l.Servers[2] = raftReport{ID: l.Servers[2].ID, Name: l.Servers[2].Name, LastContact: "0s", Voter: true}
@@ -142,6 +167,19 @@ func TestFewerServersThanExpected(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(2, nomadtest.Expect(5)))
 	assert.EqualError(t, survey.MayStop(t.Context(), cluster.Client("server-1"), "global"),
 		"region global: it has 2 of the 5 servers that bootstrap_expect asks for; region global: no cluster leader")
+}
+
+// TestFewerServersOnPurpose has a region that was made smaller. Its servers still have the bootstrap_expect that they started with.
+func TestFewerServersOnPurpose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		client := cluster.Client("server-1")
+		for _, name := range []string{"server-4", "server-5"} {
+			cluster.Agent(name).Leave()
+			require.NoError(t, client.Agent.ForceLeave(t.Context(), name+".global", nomad.RemoveFromMembers()))
+		}
+		assert.NoError(t, survey.MayStop(t.Context(), client, "global"))
+	})
 }
 
 // TestRegionsWithoutToken asks regions with a token that none knows, that only one knows, and that lacks a capability.

@@ -105,8 +105,9 @@ func (c *call) wait(ctx context.Context) error {
 			against = []string{reason(err)}
 		}
 		isSingle := func(r *survey.Region) bool { return len(r.Servers) == 1 && r.Servers[0].Member.Tags["expect"] <= "1" }
+		hasLarger := slices.ContainsFunc(regions, func(r *survey.Region) bool { return !isSingle(r) })
 		for _, r := range regions {
-			if isSingle(r) && slices.ContainsFunc(regions, func(r *survey.Region) bool { return !isSingle(r) }) {
+			if hasLarger && isSingle(r) && r.Leader != "" { // It never has a server to spare, so a leader is all that it needs.
 				continue
 			}
 			if err := r.MayStop(); err != nil {
@@ -229,7 +230,15 @@ func faults(r *survey.Region) int {
 // look returns the region at -region, or all, as the agent that sees most servers alive reports them, with what is wrong with others.
 func (c *call) look(ctx context.Context) (regions []*survey.Region, err error) {
 	agent := c.agent(ctx)
-	if regions, err = survey.Regions(ctx, agent, c.regions...); err != nil {
+	regions, err = survey.Regions(ctx, agent, c.regions...)
+	lacksLeader := slices.ContainsFunc(regions, func(r *survey.Region) bool { return r.Leader == "" })
+	if lacksLeader && len(c.clients) > 1 { // A look takes seconds, and it may be the agent that has failed in that time.
+		if other := c.agent(ctx); other != agent {
+			agent = other
+			regions, err = survey.Regions(ctx, agent, c.regions...)
+		}
+	}
+	if err != nil {
 		return nil, err
 	}
 	for _, r := range regions {

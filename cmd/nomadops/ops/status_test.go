@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -108,6 +109,17 @@ func TestWait(t *testing.T) {
 		assert.GreaterOrEqual(t, time.Since(started), 74*time.Second)
 		got = run(t, agent, "status", "-wait", "1m", "-region", "eu")
 		assert.Equal(t, 1, got.code, "the only server of the only region")
+	})
+}
+
+// TestWaitWithoutLeader has a region whose only server does not come back.
+func TestWaitWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
+		cluster.Agent("server-4").Stop()
+		got := run(t, cluster.Agent("server-1"), "status", "-wait", "30s")
+		assert.Equal(t, 1, got.code)
+		matches(t, got.log, `^nomadops: not yet: region eu: no leader responds: .*; server-4.eu failed$`)
 	})
 }
 
@@ -223,7 +235,7 @@ func TestSilentServer(t *testing.T) {
 			answer := httptest.NewRecorder()
 			next(answer, r)
 			id := `,"ID":"` + cluster.Agent("server-3").ServerID()
-			io.WriteString(w, strings.Replace(answer.Body.String(), `"0s"`+id, `"77ms"`+id, 1))
+			io.WriteString(w, regexp.MustCompile(`"[^"]*"`+id).ReplaceAllString(answer.Body.String(), `"77ms"`+id))
 		}, nomadtest.On("/v1/operator/autopilot/health"))
 		args := []string{"status", "-address", addresses(cluster)}
 		got := runAs(t, "nomadops", args...)
