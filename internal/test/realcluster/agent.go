@@ -1,0 +1,170 @@
+//go:build linux
+
+package realcluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"syscall"
+
+	"github.com/nomad-go/nomad"
+)
+
+// These are the ports of all agents. They are below those that Linux gives to outgoing connections.
+const (
+	HTTPPort = 27200
+	RPCPort  = 27201
+	SerfPort = 27202
+
+	unusedPort = 27209
+)
+
+// Agent is a process of Nomad.
+type Agent struct {
+	Name string // such as server-1, without the region
+	IP   string
+
+	role    nomad.Role
+	cluster *Cluster
+
+	mu       sync.Mutex
+	process  *exec.Cmd // nil while it is stopped
+	isFrozen bool
+}
+
+// URL returns the agent's HTTP address.
+func (a *Agent) URL() string {
+	if a.cluster.options.TLS {
+		return fmt.Sprintf("https://%s:%d", a.IP, HTTPPort)
+	}
+	return fmt.Sprintf("http://%s:%d", a.IP, HTTPPort)
+}
+
+// Client is like Cluster.Client, but has only the address of this agent.
+func (a *Agent) Client(opts ...nomad.Option) (*nomad.Client, error) {
+	return a.cluster.Client(append([]nomad.Option{nomad.WithAddress(a.URL())}, opts...)...)
+}
+
+func (a *Agent) file(extension string) string {
+	return filepath.Join(a.cluster.folder, a.Name+extension)
+}
+
+// configure writes the configuration of the agent with number n.
+func (a *Agent) configure(n int) error {
+	type block = map[string]any
+	c := a.cluster
+	others := func(port int) (addresses []string) {
+		for i := range max(n, 3) {
+			addresses = append(addresses, fmt.Sprint(c.ip(i+1), ":", port))
+		}
+		return addresses
+	}
+	config := block{
+		"name":                 a.Name,
+		"data_dir":             a.file(".data"),
+		"bind_addr":            a.IP,
+		"advertise":            block{"http": a.IP, "rpc": a.IP, "serf": a.IP},
+		"ports":                block{"http": HTTPPort, "rpc": RPCPort, "serf": SerfPort},
+		"acl":                  block{"enabled": c.options.ACLs},
+		"disable_update_check": true,
+		// Without an address, a server that has no quorum asks the Consul of this machine.
+		"consul": block{"address": fmt.Sprint(a.IP, ":", unusedPort), "auto_advertise": false, "server_auto_join": false, "client_auto_join": false},
+	}
+	if a.role == nomad.RoleServer {
+		config["server"] = block{
+			"enabled": true, "bootstrap_expect": 3,
+			"num_schedulers": 0, // jobs are only counted
+			"server_join":    block{"retry_join": others(SerfPort), "retry_interval": "1s"},
+		}
+	} else {
+		config["client"] = block{
+			"enabled": true, "servers": others(RPCPort), "network_interface": "lo",
+			"options": block{"fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean,consul,vault,cni"}, // these ask other hosts
+		}
+	}
+	if c.options.TLS {
+		name := filepath.Join(c.folder, fmt.Sprintf("global-%s-nomad", a.role))
+		config["tls"] = block{
+			"http": true, "rpc": true, "verify_server_hostname": true, "verify_https_client": true,
+			"ca_file": c.TLS().CAFile, "cert_file": name + ".pem", "key_file": name + "-key.pem",
+		}
+	}
+	text, err := json.Marshal(config)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(a.file(".json"), text, 0o600)
+}
+
+// Start starts an agent that was stopped, with the data that it had. It does not wait until the agent responds.
+func (a *Agent) Start() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.process != nil {
+		return fmt.Errorf("%s has not been stopped", a.Name)
+	}
+	log, err := os.OpenFile(a.file(".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	process := exec.Command(a.cluster.options.Binary, "agent", "-config", a.file(".json"))
+	process.Env = []string{"PATH=" + os.Getenv("PATH"), "DOCKER_HOST=unix:///nowhere/docker.sock"} // or it would stop the containers of other agents
+	process.Stdout, process.Stderr = log, log
+	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // for a test that is killed
+	if err := process.Start(); err != nil {
+		return err
+	}
+	a.process = process
+	return nil
+}
+
+// Stop shuts the agent down as a service manager does, and waits until it has ended.
+func (a *Agent) Stop() { a.end(syscall.SIGINT) }
+
+// Kill ends the agent as a crash does.
+func (a *Agent) Kill() { a.end(syscall.SIGKILL) }
+
+func (a *Agent) end(signal syscall.Signal) {
+	a.mu.Lock()
+	process := a.process
+	a.process, a.isFrozen = nil, false
+	a.mu.Unlock()
+	if process != nil {
+		process.Process.Signal(signal)
+		process.Process.Signal(syscall.SIGCONT)
+		process.Wait()
+	}
+}
+
+// Freeze makes the agent hang until Thaw is called. Its system still accepts connections.
+func (a *Agent) Freeze() { a.setFrozen(true, syscall.SIGSTOP) }
+
+// Thaw lets a frozen agent go on.
+func (a *Agent) Thaw() { a.setFrozen(false, syscall.SIGCONT) }
+
+func (a *Agent) setFrozen(isFrozen bool, signal syscall.Signal) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.process != nil {
+		a.process.Process.Signal(signal)
+		a.isFrozen = isFrozen
+	}
+}
+
+// IsRunning reports whether the agent has been started, and is neither stopped nor frozen.
+func (a *Agent) IsRunning() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.process != nil && !a.isFrozen
+}
+
+// Log returns the last 4 KiB of the agent's output.
+func (a *Agent) Log() string {
+	text, _ := os.ReadFile(a.file(".log"))
+	return string(text[max(0, len(text)-4<<10):])
+}

@@ -1,0 +1,226 @@
+//go:build linux
+
+// Package realcluster runs a region of real Nomad agents on loopback, for tests and benchmarks in which servers fail.
+//
+// Each agent has an IP address of its own and the same ports, as in a real cluster. That takes Linux, where all of 127.0.0.0/8 is loopback. The
+// agents contact nothing outside the cluster.
+package realcluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nomad-go/nomad"
+)
+
+// Token is the management token of a cluster with ACLs.
+const Token = "2b778dd9-f5f1-6f29-b4b4-9a5fa948757a"
+
+// Options describe a cluster.
+type Options struct {
+	Binary string // of Nomad
+	TLS    bool   // mutual TLS, with certificates from "nomad tls cert create"
+	ACLs   bool
+}
+
+// Cluster is the region global. It is safe for concurrent use.
+type Cluster struct {
+	options Options
+	folder  string
+	network string // the first three numbers of its IP addresses, chosen by chance so that clusters can run side by side
+
+	mu     sync.Mutex
+	agents []*Agent
+}
+
+// Start starts three servers, and waits until all of them see a leader.
+func Start(ctx context.Context, options Options) (*Cluster, error) {
+	folder, err := os.MkdirTemp("", "realcluster-")
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{options: options, folder: folder, network: fmt.Sprintf("127.%d.%d", 1+rand.N(250), rand.N(250))}
+	if err := c.start(ctx); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *Cluster) start(ctx context.Context) error {
+	if c.options.TLS {
+		if err := c.createCertificates(ctx); err != nil {
+			return err
+		}
+	}
+	for range 3 {
+		if _, err := c.AddServer(); err != nil {
+			return err
+		}
+	}
+	if err := c.AwaitHealthy(ctx); err != nil {
+		return err
+	}
+	if !c.options.ACLs {
+		return nil
+	}
+	client, err := c.Servers()[0].Client(nomad.WithToken(""))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	_, err = client.Do(ctx, &nomad.Request{Method: http.MethodPut, Path: "/v1/acl/bootstrap", Body: map[string]string{"BootstrapSecret": Token}}, nil)
+	return err
+}
+
+func (c *Cluster) createCertificates(ctx context.Context) error {
+	for _, arguments := range []string{"ca create", "cert create -server", "cert create -client", "cert create -cli"} {
+		command := exec.CommandContext(ctx, c.options.Binary, strings.Fields("tls "+arguments)...)
+		command.Dir = c.folder
+		if output, err := command.CombinedOutput(); err != nil {
+			return fmt.Errorf("nomad tls %s: %w: %s", arguments, err, output)
+		}
+	}
+	return nil
+}
+
+// AddServer starts another server, which joins the others. It does not wait for that.
+func (c *Cluster) AddServer() (*Agent, error) { return c.add(nomad.RoleServer) }
+
+// AddClient starts a client agent, which takes the privileges that Nomad requires for that. It does not wait for it.
+func (c *Cluster) AddClient() (*Agent, error) { return c.add(nomad.RoleClient) }
+
+func (c *Cluster) add(role nomad.Role) (*Agent, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := len(c.agents) + 1
+	a := &Agent{Name: fmt.Sprint(role, "-", n), IP: c.ip(n), role: role, cluster: c}
+	if err := a.configure(n); err != nil {
+		return nil, err
+	}
+	c.agents = append(c.agents, a)
+	return a, a.Start()
+}
+
+func (c *Cluster) ip(n int) string { return fmt.Sprint(c.network, ".", n) }
+
+func (c *Cluster) all() []*Agent {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.agents)
+}
+
+// Servers returns all servers in the order in which they were added, including those that do not run.
+func (c *Cluster) Servers() []*Agent {
+	return slices.DeleteFunc(c.all(), func(a *Agent) bool { return a.role != nomad.RoleServer })
+}
+
+// URLs returns the HTTP addresses of Servers.
+func (c *Cluster) URLs() []string {
+	var urls []string
+	for _, server := range c.Servers() {
+		urls = append(urls, server.URL())
+	}
+	return urls
+}
+
+// TLS returns the certificates for a program that calls a cluster with TLS.
+func (c *Cluster) TLS() nomad.TLS {
+	return nomad.TLS{
+		CAFile:     filepath.Join(c.folder, "nomad-agent-ca.pem"),
+		CertFile:   filepath.Join(c.folder, "global-cli-nomad.pem"),
+		KeyFile:    filepath.Join(c.folder, "global-cli-nomad-key.pem"),
+		ServerName: "client.global.nomad",
+	}
+}
+
+// Client returns a new Client with the addresses of all servers, and with the certificates and the token that they require. The caller closes it.
+func (c *Cluster) Client(opts ...nomad.Option) (*nomad.Client, error) {
+	all := []nomad.Option{nomad.WithAddresses(c.URLs()...)}
+	if c.options.TLS {
+		all = append(all, nomad.WithTLS(c.TLS()))
+	}
+	if c.options.ACLs {
+		all = append(all, nomad.WithToken(Token))
+	}
+	return nomad.NewClient(append(all, opts...)...)
+}
+
+// AwaitHealthy waits until all agents that run say that they are healthy.
+func (c *Cluster) AwaitHealthy(ctx context.Context) error {
+	for _, a := range c.all() {
+		if !a.IsRunning() {
+			continue
+		}
+		err := a.await(ctx, func(ctx context.Context, client *nomad.Client) error {
+			_, err := client.Agent.Health(ctx)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Leader waits until the first server that runs names a leader that runs, and returns that.
+func (c *Cluster) Leader(ctx context.Context) (*Agent, error) {
+	running := slices.DeleteFunc(c.Servers(), func(a *Agent) bool { return !a.IsRunning() })
+	if len(running) == 0 {
+		return nil, errors.New("no server runs")
+	}
+	var leader *Agent
+	err := running[0].await(ctx, func(ctx context.Context, client *nomad.Client) error {
+		address, err := client.Status.Leader(ctx)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(running, func(a *Agent) bool { return strings.HasPrefix(address, a.IP+":") })
+		if i < 0 {
+			return fmt.Errorf("it names the leader %s, which does not run", address)
+		}
+		leader = running[i]
+		return nil
+	})
+	return leader, err
+}
+
+// await asks an agent something until that succeeds, for up to a minute.
+func (a *Agent) await(ctx context.Context, ask func(context.Context, *nomad.Client) error) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	client, err := a.Client(nomad.WithRetries(0), nomad.WithTimeout(6*time.Second))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for {
+		err := ask(ctx, client)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return fmt.Errorf("%s: %w; the end of its log:\n%s", a.Name, err, a.Log())
+		}
+	}
+}
+
+// Close kills all agents and removes their data.
+func (c *Cluster) Close() {
+	for _, a := range c.all() {
+		a.Kill()
+	}
+	os.RemoveAll(c.folder)
+}
