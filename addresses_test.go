@@ -350,7 +350,9 @@ func TestSeveralAddressesOfOneRegion(t *testing.T) {
 		{"the cluster starts", time.Second, []peers{{"a": "[]", "b": "[]", "c": "[]"}, {"b": old, "c": old}}, []string{"", "b"}},
 		{"another one has not joined yet", time.Second, []peers{{"a": old, "b": "[]", "c": old}, {"b": "[]", "c": old}}, []string{"a", "c"}},
 		{"all are replaced in an hour, with requests", 20 * time.Minute, []peers{{"a": old, "b": old}, {"a": mixed, "b": mixed}, {"b": replaced}}, []string{"a", "a", "b"}},
-		{"all are replaced in months, without a request", 2000 * time.Hour, []peers{{"a": old, "b": old}, {"b": replaced}}, []string{"a", "b"}},
+		{"the others are replaced in months, without a request", 2000 * time.Hour, []peers{{"a": old, "b": old}, {"a": replaced}, {"b": replaced}}, []string{"a", "a", "b"}},
+		{"one is of another region, and the right one is down for months", 2000 * time.Hour, []peers{{"a": old}, {"b": replaced}, {"a": old, "b": replaced}}, []string{"a", "", "a"}},
+		{"the first is down at the start, and the others contradict each other", time.Second, []peers{{"b": old, "c": replaced}, {"a": replaced, "b": old, "c": replaced}, {"b": old, "c": replaced}}, []string{"", "a", "c"}},
 		{"all are replaced quickly, with requests", 15 * time.Second, []peers{{"a": old, "b": old}, {"a": mixed, "b": mixed}, {"b": replaced}}, []string{"a", "a", "b"}},
 		{"a proxy does not let the question pass", time.Second, []peers{{"b": `"?"`}}, []string{"b"}},
 		{"one is of another region", time.Second, []peers{{"a": old, "b": `["10.9.9.9:4647"]`}, {"b": `["10.9.9.9:4647"]`}}, []string{"a", ""}},
@@ -466,7 +468,7 @@ func TestAttempts(t *testing.T) {
 		{"a proxy has lost the agent", nomadtest.Status(502, ""), true, true},
 		{"the connection is lost", nomadtest.Reset(), true, true},
 		{"the agent is full", nomadtest.Status(429, ""), false, true},
-		{"the agent has waited for a leader", noLeaderAfter(5 * time.Second), false, false},
+		{"the agent has waited for a leader", noLeaderAfter(5 * time.Second), false, true},
 		{"the agent is being stopped, and does not wait for a leader", noLeaderAfter(0), false, true},
 	} {
 		for i := range 16 {
@@ -483,6 +485,7 @@ func TestAttempts(t *testing.T) {
 				}
 				client, err := client.With(nomad.WithAddresses(urlsOf(cluster)[:addresses]...))
 				require.NoError(t, err)
+				nameOf(t, client)
 				if isLent {
 					req, err := http.NewRequestWithContext(t.Context(), method, client.Address()+"/v1/jobs", strings.NewReader("{}"))
 					require.NoError(t, err)
@@ -1065,6 +1068,9 @@ func TestWithAddresses(t *testing.T) {
 	}
 	_, err := nomad.NewClient(nomad.WithAddress("http://127.0.0.2:4646,http://127.0.0.3:4646"))
 	assert.ErrorContains(t, err, "or WithAddresses")
+	for _, option := range []nomad.Option{nomad.WithAddress("http://127.0.0.2:4646, "), nomad.WithAddresses("http://127.0.0.2:4646,127.0.0.3:4646,")} {
+		assert.Equal(t, "http://127.0.0.2:4646", clientOf(t, option).Address(), "a comma at the end")
+	}
 }
 
 // TestSeveralAddressesCertificates has an agent with the certificate of another one. It gets neither a request nor the token.

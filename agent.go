@@ -223,7 +223,7 @@ func (h *Health) message() string {
 	return strings.Join(parts, "; ")
 }
 
-var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: "/v1/agent/health", unhealthy: http.StatusInternalServerError}
+var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: healthPath, unhealthy: http.StatusInternalServerError}
 
 // Health returns whether an agent is healthy in the given roles, or by default in all roles that it has. A server is healthy if its region
 // has a leader. A client is healthy if it knows a server.

@@ -1,6 +1,7 @@
 package nomad
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/base64"
@@ -91,6 +92,10 @@ var (
 
 // decodeKeyring decodes a Keyring. The error of a decoder could quote a key.
 func decodeKeyring(body []byte, out any) error {
+	const maxFields = 10_000 // fewer than in other documents, because a Secret takes more memory than a string
+	if bytes.Count(body, []byte(":")) > maxFields {
+		return fmt.Errorf("it has more than %d keys and messages", maxFields)
+	}
 	if decodeJSON(body, out) != nil {
 		return errors.New("it is not the JSON of a keyring")
 	}

@@ -2,13 +2,15 @@ package nomad
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"net/http"
-	"net/url"
+	"slices"
+	"strings"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 // attempt is a way to send a request once.
@@ -24,84 +26,111 @@ func (t *transport) attempt(ctx context.Context, r *request) (*http.Response, er
 // sendOnce is attempt without its count.
 func (t *transport) sendOnce(ctx context.Context, r *request) (*http.Response, error) {
 	began := time.Now()
-	res, err := t.exchange(ctx, r)
+	res, isFailure, err := t.exchange(ctx, r)
 	r.mayHaveActed = r.mayHaveActed || !hasNotActed(err)
 	r.log(ctx, began, res, err)
-	if err != nil && !isResponse(err) {
+	if err != nil && !isFailure {
 		drop(res)
 		return nil, err
 	}
 	return res, err
 }
 
-// exchange sends a request, finds out what its response means, and reads the beginning of it if the request wants that.
-func (t *transport) exchange(ctx context.Context, r *request) (*http.Response, error) {
+// exchange sends a request, finds out what its response means, and reads the beginning of it if the request wants that. With isFailure, the error is what the
+// response itself reports.
+func (t *transport) exchange(ctx context.Context, r *request) (res *http.Response, isFailure bool, err error) {
 	req, err := r.next(ctx)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	send := t.http.Do
 	if r.isLent { // by an http.Client, which follows redirects itself
 		send = t.http.Transport.RoundTrip
 	}
 	began := time.Now()
-	res, err := send(req)
+	res, err = send(req)
 	if err != nil {
-		return nil, transportError(ctx, began, r.wait, err)
+		return nil, false, transportError(ctx, began, r.wait, err)
+	}
+	if r.areNomad != nil && !r.areNomad.Load() && showsNomad(res.Header) {
+		r.areNomad.Store(true)
 	}
 	if !t.isFromServer(ctx, r, res) {
-		return res, failure{error: errMadeUp, passes: true}
+		return res, false, failure{error: errMadeUp, passes: true}
 	}
 	err = r.check(ctx, res)
-	if err == nil && r.receive != nil {
-		err = r.receive(ctx, res)
+	if err != nil || r.receive == nil {
+		return res, isResponse(err), err
 	}
-	return res, err
+	return res, false, r.receive(ctx, res)
 }
 
-// isFromServer reports whether a response can be used, and asks the agent if that is in doubt. Other hosts than the Client's agents are not asked.
+// showsNomad reports whether a response has the marks of Nomad's API: what a server knows of its leader, or the header that agents add to every response. A
+// Client sends questions of its own to a single address only after that, because the fake agents of tests, and other servers, do not expect them.
+func showsNomad(header http.Header) bool {
+	isWebPage := strings.HasPrefix(header.Get("Content-Type"), "text/html")
+	return header.Get("X-Nomad-KnownLeader") != "" || slices.Contains(header["Vary"], "Accept-Encoding") && !isWebPage
+}
+
+// isFromServer reports whether a response can be used, and asks the agent if that is in doubt.
 func (t *transport) isFromServer(ctx context.Context, r *request, res *http.Response) bool {
 	trust := r.trustIn(res)
-	if trust == isDoubtful && r.path != regionsPath {
-		return r.agent == nil || t.isRunning(ctx, r)
+	if trust != isDoubtful {
+		return trust == isGenuine
 	}
-	return trust == isGenuine
+	canAsk := r.areNomad != nil && r.areNomad.Load()
+	return !canAsk || !t.isBeingStopped(ctx, r)
 }
 
-// questions is how often isRunning asks. An agent that is being stopped still passes on half of all requests, by chance, so it gets through all of them
-// once in 65,536 times, and only if it lives that long.
-const questions = 16
+// isBeingStopped reports whether the agent that has responded to a request is a client agent that is being stopped, or is gone. If it is not, it was not being
+// stopped when it responded, either. Questions that are refused or dropped say nothing.
+func (t *transport) isBeingStopped(ctx context.Context, r *request) bool {
+	// An agent that is being stopped still passes on half of all requests, by chance. It gets through all questions once in 65,536 times, and only if it lives
+	// that long.
+	const questions = 16
 
-// isRunning reports whether the agent that has responded to a request is not being stopped. Then it was not being stopped when it responded, either.
-func (t *transport) isRunning(ctx context.Context, r *request) bool {
+	var health struct {
+		Server *struct{} `json:"server"`
+	}
+	if t.ask(ctx, r, healthPath, &health) == nil && health.Server != nil {
+		return false // a server needs nobody to pass its requests on
+	}
 	for range questions {
-		err := t.try(ctx, r, regionsPath, cmp.Or(r.renewed, r.ownToken, r.token))
-		if response, ok := err.(*APIError); ok {
-			// An agent that is being stopped reports no errors. A proxy that has lost the agent has a status above 500.
-			return response.StatusCode <= http.StatusInternalServerError && !errors.Is(err, ErrTooManyRequests)
+		var regions []string
+		err := t.ask(ctx, r, regionsPath, &regions)
+		if err == nil && len(regions) > 0 {
+			continue
 		}
-		if err != nil {
-			return false
+		// An agent that is being stopped reports no errors. A proxy that has lost the agent has a status above 500.
+		if response, ok := errors.AsType[*APIError](err); ok {
+			return response.StatusCode > http.StatusInternalServerError
 		}
+		if agentconn.IsLost(err) { // by a proxy, or by an agent that has just ended and takes no new connection
+			err = t.ask(ctx, r, regionsPath, &regions)
+		}
+		return ctx.Err() != nil || showsOutage(err)
 	}
-	return true
+	return false
 }
 
-// stale is the query with which an agent answers by itself, also without a leader.
-var stale = url.Values{"stale": {"true"}}
+// ask asks the agent that another request was sent to about its own region.
+func (t *transport) ask(ctx context.Context, other *request, path string, out any) error {
+	r := other.question(path, nil)
+	r.agent, r.region = other.agent, ""
+	return r.fetch(ctx, t.attempt, out)
+}
 
-// query asks an agent something about its cluster that requires no token.
-func (t *transport) query(ctx context.Context, s *settings, agent *url.URL, path string, query url.Values, out any) error {
-	r := s.newRequest(&endpoint{name: "WithAddresses", method: http.MethodGet, path: path}, query)
-	r.agent, r.region = agent, "" // its own
+// fetch sends a request of the Client's own, and decodes its small response. The error names the request.
+func (r *request) fetch(ctx context.Context, send attempt, out any) error {
 	var body bytes.Buffer
 	r.receive = func(ctx context.Context, res *http.Response) error {
+		body.Reset()
 		return readBody(ctx, &body, res.Body, smallResponse)
 	}
-	res, err := t.attempt(ctx, r)
+	res, err := send(ctx, r)
 	drop(res)
 	if err == nil {
-		err = r.endpoint.decodeResponse(res, body.Bytes(), out)
+		err = r.endpoint.decodeResponse(res, body.Bytes(), smallResponse, out)
 	}
 	if err != nil {
 		return r.error(err)

@@ -7,30 +7,29 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 // caller sends the requests of a Client. All requests take this way, including the requests of other code through HTTPClient:
 //
 //	do, open         a method of a Client, or a stream
-//	└─ send          again when the cluster is back, up to WithRetries times
+//	└─ send          waits for its turn, and goes on up to WithRetries times
 //	   └─ ask        the agent in use, and then the others, once for each address
 //	      └─ attempt once: http.Client, the program's wrappers, agentconn
 //
-// These are all places where a request can be sent again:
+// Each decision on that way has one function:
 //
-//   - send and ask go on after a failure. In both cases request.after decides whether that is safe and can help.
-//   - attemptLent sends a request with another token if the agent has refused the first one.
-//   - agentconn uses another connection if the agent has received nothing, or has refused the connection of a read. The http.Transport of WithHTTPClient has a similar rule of its own.
-//   - http.Client follows redirects to the same host.
+//   - region.admit says which agent may get a request.
+//   - agents.awaitTurn says whether a request has to wait, and how long.
+//   - request.after says whether it may be repeated, at another agent or after a pause.
+//   - hasNotActed says whether a change was made.
+//
+// Below these, a request is sent again only if the agent has not acted on it: by attemptLent with a new token, by agentconn on another connection, and by
+// http.Client after a redirect.
 type caller struct {
 	*settings
 	agents    *agents
@@ -64,10 +63,11 @@ func (c *caller) do(ctx context.Context, r *request, out any) (*http.Response, e
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, &cause{context.DeadlineExceeded, limit})
 	defer cancel()
 	defer r.upload.end()
-	r.setDeadline(ctx, limit)
+	r.setDeadline(ctx)
 	if err := r.readJob(ctx); err != nil {
 		return nil, r.withOutcome(r.error(err))
 	}
+	maxSize := cmp.Or(c.maxSize, r.endpoint.limit, smallResponse)
 	var body *bytes.Buffer
 	defer func() {
 		if body != nil && body.Cap() <= smallResponse { // a larger one would hold its memory for long
@@ -79,12 +79,12 @@ func (c *caller) do(ctx context.Context, r *request, out any) (*http.Response, e
 			body = buffers.Get().(*bytes.Buffer)
 		}
 		body.Reset()
-		return readBody(ctx, body, res.Body, cmp.Or(c.maxSize, r.endpoint.limit, smallResponse))
+		return readBody(ctx, body, res.Body, maxSize)
 	}
 	res, err := c.send(ctx, r, c.transport.attempt)
 	drop(res)
 	if err == nil {
-		err = r.endpoint.decodeResponse(res, body.Bytes(), out)
+		err = r.endpoint.decodeResponse(res, body.Bytes(), maxSize, out)
 	}
 	if err != nil {
 		return nil, r.withOutcome(r.error(err))
@@ -109,83 +109,63 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 	if c.transport.open.Err() != nil {
 		return nil, ErrClosed
 	}
-	if err := c.holdBack(ctx, r); err != nil {
-		return nil, err
-	}
-	for n := 1; ; n++ {
-		r.token = c.currentToken()
-		started := time.Now()
-		res, err := c.agents.ask(ctx, r, once)
-		took := time.Since(started)
-		err = c.whyNoPath(ctx, r, err)
-		c.agents.outages.note(r, err)
-		if _, again := r.after(err); !again || ctx.Err() != nil || n > c.retries || took > c.tooLong(r) {
-			return res, err
+	var last answer // the failure of the attempt before, if there was one
+	for {
+		err := c.agents.awaitTurn(ctx, r, last)
+		if err == errNoRetry {
+			return last.res, last.err
 		}
-		wait := r.pause(n, took, err)
-		if time.Until(r.deadline) < wait {
-			return res, err
+		drop(last.res)
+		if err != nil {
+			return nil, withEarlier(err, last.err)
 		}
-		sleep(ctx, wait)
-		var lasting *outage
-		if !r.hasOnlyLostConnection(n, err) {
-			lasting = c.agents.await(ctx, r)
+		next := c.sendInTurn(ctx, r, once)
+		if next.res == nil && ctx.Err() != nil {
+			return nil, withEarlier(next.err, last.err)
 		}
-		if lasting != nil && ctx.Err() == nil {
-			return res, err
+		if _, again := r.after(next.err); !again {
+			return next.res, next.err
 		}
-		drop(res)
-		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%w (%w)", causeOf(ctx), err)
-		}
+		last = next
 	}
 }
 
-// hasOnlyLostConnection reports whether a request is worth a retry without a check. One lost connection says little about the cluster, and a proxy that drops
-// each connection after one request would answer all checks and no retry.
-func (r *request) hasOnlyLostConnection(attempts int, err error) bool {
-	return attempts == 1 && r.idempotent && agentconn.IsLost(err)
+// sendInTurn sends a request whose turn has come, and notes what comes of it for the requests that wait.
+func (c *caller) sendInTurn(ctx context.Context, r *request, once attempt) answer {
+	r.token = c.currentToken()
+	began := time.Now()
+	res, err := c.agents.ask(ctx, r, once)
+	took := time.Since(began)
+	err = c.whyNoPath(ctx, r, err)
+	c.agents.outages.note(r, res, err)
+	if r.budget != nil {
+		r.budget.settle(errors.Is(err, ErrUnavailable))
+		r.budget = nil
+	}
+	return answer{r.agent, res, err, took}
 }
 
-// holdBack lets a request that is not idempotent wait for the end of an outage. If it were sent now, its outcome could be unknown. In a long outage it is
-// sent anyway, because a Client whose checks cannot succeed has no other way to find out that the cluster is back.
-func (c *caller) holdBack(ctx context.Context, r *request) error {
-	current := c.agents.outages.concerning(r)
-	if r.idempotent || current == nil {
-		return nil
+// withEarlier adds to the error that has ended a call why the attempt before had failed, if there was one.
+func withEarlier(err, earlier error) error {
+	if earlier == nil {
+		return err
 	}
-	if o := current.Load(); o == nil || o.isLong(r) {
-		return nil
-	}
-	lasting := c.agents.await(ctx, r)
-	switch {
-	case ctx.Err() != nil:
-		return causeOf(ctx)
-	case c.transport.open.Err() != nil:
-		return ErrClosed
-	case lasting == nil || lasting.isLong(r):
-		return nil
-	}
-	reason := strings.TrimPrefix(lasting.reason, "nomad: ")
-	return failure{error: fmt.Errorf("the request was not sent, because the cluster is unavailable: %s", reason), unsent: true, passes: true}
+	return fmt.Errorf("%w (%w)", err, earlier)
 }
 
 // whyNoPath says of an error whether the region exists to which an agent has no path. Nomad says "No path to region" also while all its servers are down, and
 // then drops it from the list of regions. The list of members still has them.
 func (c *caller) whyNoPath(ctx context.Context, r *request, err error) error {
-	var response *APIError
-	if !errors.As(err, &response) || !strings.Contains(response.Message, "No path to region") {
+	region := r.targetRegion()
+	if region == "" || !isNoPath(err) {
 		return err
 	}
-	region := r.fullQuery().Get("region")
-	if region == "" {
-		return err
-	}
+	response, _ := errors.AsType[*APIError](err)
 	pool := c.newRequest(&endpoint{name: "Members", method: http.MethodGet, path: "/v1/agent/members", limit: DefaultMaxResponseSize}, nil)
 	pool.region = "" // the agent's list has the servers of all regions
 	members, failed := get[struct {
 		Members []struct{ Tags map[string]string }
-	}](ctx, c, pool)
+	}](FailFast(ctx), c, pool)
 	explained := *response
 	switch {
 	case failed != nil:
@@ -196,33 +176,6 @@ func (c *caller) whyNoPath(ctx context.Context, r *request, err error) error {
 		return err
 	}
 	return &explained
-}
-
-// tooLong returns how long an attempt can take and still be repeated.
-func (c *caller) tooLong(r *request) time.Duration {
-	if c.agents.outages.concerning(r) == nil {
-		return retryWait // the request does not wait for the cluster, and so it does not let an agent wait again either
-	}
-	return 30 * time.Second // a load balancer would end the next attempt as well
-}
-
-// leaderWait is how long a server holds a request while there is no leader. It goes on doing so when the connection has been lost.
-const leaderWait = 5 * time.Second
-
-// pause returns how long to wait after n attempts: 0.1 s at first, twice as long each time, up to 2 s, and at least as long as the response says.
-func (r *request) pause(n int, took time.Duration, err error) time.Duration {
-	wait := min(100*time.Millisecond<<min(n-1, 10), 2*time.Second)
-	wait = time.Duration(float64(wait) * (.5 + rand.Float64())) // so that many clients do not come back at once
-	if response := (*APIError)(nil); errors.As(err, &response) {
-		wait = max(wait, response.retryAfter)
-		if response.StatusCode == http.StatusInternalServerError && errors.Is(err, ErrUnavailable) {
-			wait = max(wait, 2*time.Second-took) // the agent may have lost a node or another region, which no check finds out
-		}
-	}
-	if r.mayHaveActed && r.hasIdempotencyToken() {
-		wait = max(wait, leaderWait) // so that the earlier attempt has ended
-	}
-	return wait
 }
 
 // stallLimit is how long a stream may be silent while it is read. Agents send a heartbeat every second.
@@ -283,7 +236,7 @@ func (s *stream) endAfter(limit time.Duration) {
 // open sends the request of a stream and returns when the response has begun. The limit holds until start is stopped.
 func (c *caller) open(s *stream, limit time.Duration) error {
 	s.endAfter(limit)
-	s.request.setDeadline(s.ctx, limit)
+	s.request.setDeadline(s.ctx)
 	res, err := c.send(s.ctx, s.request, c.transport.attempt)
 	if err != nil {
 		drop(res)

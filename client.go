@@ -176,7 +176,7 @@ type Request struct {
 	Body any
 
 	// Idempotent says that the request can safely take effect more than once, so that it is retried like a GET. Nomad does not detect
-	// repeated requests, except for a job dispatch with the query parameter idempotency_token, which is retried without this field.
+	// repeated requests, except for a job dispatch with the query parameter idempotency_token, which is retried after 5 s with or without this field.
 	Idempotent bool
 }
 
@@ -193,14 +193,14 @@ func (req *Request) newRequest(s *settings, out any) (*request, error) {
 	if !isToken.MatchString(method) {
 		return nil, invalidArgument("Do", "Method: %q is not an HTTP method", method)
 	}
-	r := s.newRequest(&endpoint{name: "Do", method: method, path: path, limit: DefaultMaxResponseSize, decode: decodeAny}, req.Query)
+	r := s.newRequest(&endpoint{name: "Do", method: method, path: path, limit: DefaultMaxResponseSize, decode: decodeAny, isAnyDocument: true}, req.Query)
 	r.idempotent = req.Idempotent || method == http.MethodGet || method == http.MethodHead
-	r.wait = blockingWait(req.Query)
+	r.setBlocking()
 	_, r.anyContent = out.(*[]byte)
 	if method != http.MethodGet {
 		r.endpoint.decode = decodeChange
 	}
-	if path == "/v1/operator/autopilot/health" {
+	if path == autopilotPath {
 		r.endpoint.unhealthy = http.StatusTooManyRequests
 	}
 	for name, values := range req.Header {

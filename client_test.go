@@ -374,10 +374,6 @@ func TestRetries(t *testing.T) {
 			attempts := 0
 			counting := clientOf(t, nomad.WithAddress(client.Address()), nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
 				return roundTripper(func(r *http.Request) (*http.Response, error) {
-					if strings.HasPrefix(r.URL.Path, "/v1/status/") { // the check after a failure
-						r.Header.Set("X-Attempt", "9")
-						return next.RoundTrip(r)
-					}
 					attempts++
 					r.Header.Set("X-Attempt", strconv.Itoa(attempts))
 					return next.RoundTrip(r)

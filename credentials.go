@@ -224,8 +224,13 @@ func (t *TLS) authoritiesIn(folder string) (found []source, err error) {
 // boundary is the first or last line of a PEM block.
 var boundary = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
-// pem returns the text with each boundary on a line of its own. Files that were joined or pasted may not have that.
-func (s source) pem() []byte { return []byte(boundary.ReplaceAllString(s.text, "\n$1\n")) }
+// unescape undoes the escapes with which a secret manager writes PEM on one line, also if it has done so twice. PEM itself has no backslash.
+var unescape = strings.NewReplacer(`\\n`, "\n", `\\r`, "", `\n`, "\n", `\r`, "", `\/`, "/")
+
+// pem returns the text with each boundary on a line of its own. Files that were joined, pasted or quoted may not have that.
+func (s source) pem() []byte {
+	return []byte(boundary.ReplaceAllString(unescape.Replace(s.text), "\n$1\n"))
+}
 
 // keyPair returns the certificate of the client with its key.
 func keyPair(cert, key source) (pair tls.Certificate, err error) {

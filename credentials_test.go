@@ -18,6 +18,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -74,6 +75,10 @@ func TestFormsOfPEM(t *testing.T) {
 		"a byte order mark":        func(s string) string { return "\ufeff" + s },
 		"UTF-16":                   utf16,
 		"one line":                 func(s string) string { return strings.ReplaceAll(s, "\n", " ") },
+		"escaped line breaks":      func(s string) string { return strings.ReplaceAll(s, "\n", `\n`) },
+		"a string of JSON":         func(s string) string { return strconv.Quote(strings.ReplaceAll(s, "\n", "\r\n")) },
+		"escaped twice":            func(s string) string { return strconv.Quote(strconv.Quote(s)) },
+		"in single quotes":         func(s string) string { return "'" + s + "'" },
 		"indented":                 func(s string) string { return "  " + strings.ReplaceAll(s, "\n", "\n  ") },
 		"no line break at its end": strings.TrimSpace,
 		"text around it":           func(s string) string { return "Bag Attributes: a\n---\n" + s + "\n---\n" },

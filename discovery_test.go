@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -145,47 +146,61 @@ func TestDiscoveryWithStream(t *testing.T) {
 	})
 }
 
-// TestDiscoveryKeepsGiven has a program that sends nothing while all servers are replaced. Its address leads to one of the new ones then.
+// TestDiscoveryKeepsGiven has a program that sends nothing while all servers are replaced. Its address is a name that leads to one of the new ones then.
 func TestDiscoveryKeepsGiven(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		h := hostsOf(cluster)
-		client := h.client(t)
+		var behindName atomic.Value
+		behindName.Store("192.0.2.1:4646")
+		dns := nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripFunc(func(req *http.Request) (*http.Response, error) {
+				if req.URL.Host == "nomad.invalid:4646" {
+					req.URL.Host = behindName.Load().(string)
+				}
+				return next.RoundTrip(req)
+			})
+		})
+		client := h.client(t, dns, nomad.WithAddress("nomad.invalid:4646"))
 		nameOf(t, client)
 		cluster.Agent("server-1").Stop()
 		assert.Equal(t, "server-2", nameOf(t, client))
 		h.replace(cluster, []int{1, 2, 3}, func() { time.Sleep(time.Hour) })
-		h.put(1, cluster.Agent("server-6"))
+		behindName.Store("192.0.2.6:4646")
 		assert.Equal(t, "server-6", nameOf(t, client))
 	})
 }
 
-// TestDiscoveryOfStranger gives the IP addresses of discovered servers to another cluster: that of the one in use, and that of another one.
+// TestDiscoveryOfStranger gives the IP address of a server to somebody else: that of the first address, of the server in use, or of another one. Whatever
+// the stranger responds, it gets no request and no secret.
 func TestDiscoveryOfStranger(t *testing.T) {
-	for _, n := range []int{2, 3} {
-		synctest.Test(t, func(t *testing.T) {
-			cluster := nomadtest.New(t, nomadtest.Servers(3))
-			stranger := nomadtest.New(t).Agent("server-1")
-			stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-				assert.True(t, strings.HasPrefix(r.URL.Path, "/v1/status/"), r.URL.Path)
-				assert.Empty(t, r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Key"))
-				next(w, r)
-			})
-			h := hostsOf(cluster)
-			client := h.client(t, nomad.WithToken(nomadtest.ManagementToken), nomad.WithBasicAuth("user", "password"), nomad.WithHeader("X-Key", "secret"))
-			nameOf(t, client)
-			cluster.Agent("server-1").Stop()
-			assert.Equal(t, "server-2", nameOf(t, client))
+	itself := func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) { next(w, r) }
+	for _, respond := range []nomadtest.Fault{itself, nomadtest.Status(429, "rate limited"), nomadtest.Status(500, "No cluster leader"), nomadtest.Stall()} {
+		for n := 1; n <= 3; n++ {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				stranger := nomadtest.New(t).Agent("server-1")
+				stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+					assert.True(t, strings.HasPrefix(r.URL.Path, "/v1/status/"), r.URL.Path)
+					assert.Empty(t, r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Key"))
+					respond(w, r, next)
+				})
+				h := hostsOf(cluster)
+				client := h.client(t, nomad.WithToken(nomadtest.ManagementToken), nomad.WithBasicAuth("user", "password"), nomad.WithHeader("X-Key", "secret"))
+				nameOf(t, client)
+				cluster.Agent("server-1").Stop()
+				assert.Equal(t, "server-2", nameOf(t, client))
 
-			cluster.Agent("server-2").Stop()
-			cluster.Agent("server-3").Stop()
-			h.put(n, stranger)
-			time.Sleep(time.Hour)
-			_, err := client.Agent.Members(t.Context())
-			assert.ErrorIs(t, err, nomad.ErrUnavailable)
-			assert.ErrorContains(t, err, "belongs to another region or cluster")
-			assert.NotEmpty(t, stranger.Requests())
-		})
+				cluster.Agent("server-2").Stop()
+				cluster.Agent("server-3").Stop()
+				h.put(n, stranger)
+				time.Sleep(time.Hour)
+				_, err := client.Agent.Members(t.Context())
+				assert.ErrorIs(t, err, nomad.ErrUnavailable)
+				assert.NotEmpty(t, stranger.Requests())
+				time.Sleep(time.Minute) // until the last check has ended
+			})
+		}
 	}
 }
 

@@ -165,7 +165,6 @@ func TestDoSendsReadersOnce(t *testing.T) {
 		var length atomic.Int64
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
-			w.Header().Set("X-Nomad-Index", "7")
 			if r.URL.Path == "/v1/warm" {
 				return
 			}
@@ -232,12 +231,8 @@ func TestIdempotencyKey(t *testing.T) {
 	t.Parallel()
 	var sent atomic.Int32
 	var got atomic.Value // of []string, the header
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, "/v1/status/") { // the check after a failure
-			return
-		}
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
-		w.Header().Set("X-Nomad-Index", "7")
 		got.Store(r.Header["Idempotency-Key"])
 		if sent.Add(1) == 1 && strings.HasPrefix(r.URL.Path, "/v1/lost") {
 			panic(http.ErrAbortHandler)

@@ -172,6 +172,9 @@ func (e *requestError) Error() string        { return e.text }
 func (e *requestError) Is(target error) bool { return errors.Is(e.err, target) }
 func (e *requestError) As(target any) bool   { return errors.As(e.err, target) }
 
+// Timeout is what url.Error.Timeout calls, for programs with an http.Client of ours.
+func (e *requestError) Timeout() bool { return errors.Is(e.err, context.DeadlineExceeded) }
+
 // invalidArgument refuses an argument before a request is sent.
 func invalidArgument(call, format string, args ...any) error {
 	return &argumentError{"nomad: " + call + ": " + fmt.Sprintf(format, args...)}

@@ -228,9 +228,6 @@ func TestHTTPClientRefusedToken(t *testing.T) {
 		var got []string
 		hasStarted := true // or the agent knows no token yet
 		agent := testkit.WithResponses(func(r *http.Request) (int, http.Header, string) {
-			if r.URL.Path == "/v1/regions" {
-				return 200, nil, `["global"]`
-			}
 			token := r.Header.Get("X-Nomad-Token") + strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 			if r.URL.Path == "/v1/acl/token/self" && r.Method == http.MethodGet {
 				if hasStarted && (token == reader || token == current) {
@@ -472,7 +469,6 @@ func TestHTTPClientDestinations(t *testing.T) {
 func TestHTTPClientRedirects(t *testing.T) {
 	other := newRecordingAgent(t, nil)
 	agent := newRecordingAgent(t, func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("X-Nomad-Index", "7")
 		if to := r.URL.Query().Get("to"); to != "" {
 			http.Redirect(w, r, to, http.StatusTemporaryRedirect)
 		}

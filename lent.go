@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -28,10 +27,9 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 		silence = eventLimit
 	}
 	s := newStream(original.Context(), r, silence)
-	limit := c.timeout + r.wait
-	r.setDeadline(original.Context(), limit)
-	if r.wait > 0 {
-		s.endAfter(limit)
+	r.setDeadline(original.Context())
+	if r.isBlocking {
+		s.endAfter(c.timeout + r.wait)
 		defer s.start.Stop()
 	}
 	var res *http.Response
@@ -43,8 +41,9 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 	}
 	if res == nil {
 		s.Close()
-		return nil, r.withOutcome(err)
+		return nil, r.withOutcome(r.withAgent(err))
 	}
+	r.tellOutcome(res, err)
 	res.Request = original // a failure is a response, as the other code expects
 	s.body = res.Body
 	if res.StatusCode != http.StatusSwitchingProtocols {
@@ -56,13 +55,21 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 // sendLent sends a request to an agent of the Client.
 func (c *caller) sendLent(s *stream) (*http.Response, error) {
 	r := s.request
-	if r.path == eventsPath {
-		r.receive = s.awaitEvents
-	}
 	if err := r.readJob(s.ctx); err != nil {
 		return nil, err
 	}
+	if r.path == eventsPath {
+		return c.send(s.ctx, r, c.attemptEvents)
+	}
 	return c.send(s.ctx, r, c.attemptLent)
+}
+
+// withAgent adds to an error which agent has failed, if that is not the one in the URL. http.Client names only that.
+func (r *request) withAgent(err error) error {
+	if r.agent == nil || r.settings.socket != "" || hostOf(r.agent) == hostOf(r.template.URL) {
+		return err
+	}
+	return r.error(err)
 }
 
 // attemptLent sends a request once, or a second time if its token is outdated: see formerTokens.
@@ -87,34 +94,52 @@ func (c *caller) attemptLent(ctx context.Context, r *request) (*http.Response, e
 	return c.transport.sendOnce(ctx, r) // as a part of this attempt, so that a blocking query still waits
 }
 
-// awaitEvents waits until an event stream begins. Since Nomad 1.11.2, one that is refused begins with the status 200 too. Then it ends without a byte after up
-// to 20 s, or stays silent if the agent of a node passes it on. One that is accepted has something to read at once.
-func (s *stream) awaitEvents(ctx context.Context, res *http.Response) error {
-	const (
-		longest = 30 * time.Second
-		why     = "the event stream did not begin: the token may not read these topics, or the server has just started"
-	)
-	if res.StatusCode != http.StatusOK {
+// attemptEvents is attemptLent for an event stream, whose first byte belongs to the attempt.
+//
+// Since Nomad 1.11.2, a stream that fails begins with the status 200 too. Then it ends without a byte after up to 20 s, or stays silent if the agent of a node
+// passes it on. One that works has something to read at once.
+func (c *caller) attemptEvents(ctx context.Context, r *request) (*http.Response, error) {
+	const longest = 30 * time.Second
+	attemptCtx, end := context.WithCancelCause(ctx) // from Go 1.27 on, Close waits for a Read in progress
+	r.receive = func(_ context.Context, res *http.Response) error {
+		if res.StatusCode != http.StatusOK {
+			return nil
+		}
+		began, first, events := time.Now(), make([]byte, 1), res.Body
+		limit := time.AfterFunc(longest, func() { end(&cause{ErrStreamStalled, longest}) })
+		_, err := io.ReadFull(events, first)
+		switch {
+		case !limit.Stop():
+			return c.whyNoEvents(ctx, r, ErrStreamStalled)
+		case err == io.EOF:
+			return c.whyNoEvents(ctx, r, ErrPermissionDenied)
+		case err != nil:
+			return transportError(ctx, began, 0, err)
+		}
+		res.Body = body{io.MultiReader(bytes.NewReader(first), events), events}
 		return nil
 	}
-	began, first, events := time.Now(), make([]byte, 1), res.Body
-	var isSilent atomic.Bool
-	limit := time.AfterFunc(longest, func() {
-		isSilent.Store(true)
-		s.cancel(&cause{ErrStreamStalled, longest}) // from Go 1.27 on, Close waits for a Read in progress
-	})
-	defer limit.Stop()
-	_, err := io.ReadFull(events, first)
-	switch {
-	case isSilent.Load():
-		return fmt.Errorf("%w: %s", ErrStreamStalled, why)
-	case err == io.EOF:
-		return failure{error: fmt.Errorf("%w: %s", ErrPermissionDenied, why), unsent: true}
-	case err != nil:
-		return transportError(ctx, began, 0, err)
+	res, err := c.attemptLent(attemptCtx, r)
+	if res == nil {
+		end(nil)
 	}
-	res.Body = body{io.MultiReader(bytes.NewReader(first), events), events}
-	return nil
+	return res, err
+}
+
+// whyNoEvents explains an event stream that did not begin. If the agent cannot reach a server of the stream's region, that is the reason. Otherwise the error
+// is of the given kind.
+func (c *caller) whyNoEvents(ctx context.Context, r *request, kind error) error {
+	if r.targetRegion() != "" || c.agents.areNomad.Load() {
+		limited, cancel := context.WithTimeoutCause(ctx, 2*leaderWait, &cause{context.DeadlineExceeded, 2 * leaderWait})
+		defer cancel()
+		question := r.question(leaderPath, stale)
+		question.agent = r.agent
+		err := question.fetch(limited, c.transport.attempt, new(string))
+		if showsOutage(err) || isNoPath(err) {
+			return err
+		}
+	}
+	return fmt.Errorf("%w: the event stream did not begin: the token may not read these topics, or the server has just started", kind)
 }
 
 // errAskServer ends a request to a node that would need the Client's token. That is only for the agents of the Client. Nomad's official
@@ -161,7 +186,10 @@ func (c *caller) newLentRequest(original *http.Request) (r *request, isForAgent 
 	_, r.ownToken = tokenIn(original.Header)
 	r.endless = path == eventsPath || path == "/v1/agent/monitor"
 	if path != eventsPath { // there, the index is where it begins
-		r.wait = blockingWait(r.query)
+		r.setBlocking()
+	}
+	if path == autopilotPath {
+		r.endpoint.unhealthy = http.StatusTooManyRequests
 	}
 	return r, agent != nil
 }
@@ -186,11 +214,8 @@ func (c *caller) agentOf(req *http.Request) (*url.URL, string) {
 	return nil, path
 }
 
-// eventsPath is the path of the event stream. It may be silent for eventLimit while it is read. Agents send something every 30 s.
-const (
-	eventsPath = "/v1/event/stream"
-	eventLimit = 75 * time.Second
-)
+// eventLimit is how long an event stream may be silent while it is read. Agents send something every 30 s.
+const eventLimit = 75 * time.Second
 
 // lentBody is a stream as other code expects the body of a response. Its errors are those of package http.
 type lentBody struct {

@@ -148,7 +148,7 @@ const addressForms = "want http://host:port, https://host:port, unix:///path/to/
 // host:port the scheme is https if TLS is configured, and http otherwise. An address can have a path, such as https://proxy/nomad.
 func WithAddress(addr string) Option {
 	return func(s *settings) error {
-		if addressOfSocket(addr) == "" && strings.Contains(addr, ",") {
+		if addressOfSocket(addr) == "" && strings.Contains(strings.TrimRight(addr, ", \t\r\n"), ",") {
 			return errors.New("WithAddress: this is a list: want one address, or WithAddresses")
 		}
 		return named("WithAddress", s.setAddresses(addr))

@@ -64,6 +64,13 @@ func (b *balanced) members(ctx context.Context) error {
 	return err
 }
 
+// failTwice sends the two writes that make the Client check for an outage.
+func (b *balanced) failTwice(t *testing.T) {
+	for range 2 {
+		require.ErrorIs(t, b.write(t.Context()), nomad.ErrOutcomeUnknown)
+	}
+}
+
 // received counts the requests for paths that begin with a prefix.
 func (b *balanced) received(prefix string) (count int) {
 	for _, r := range b.agent.Requests() {
@@ -81,12 +88,12 @@ func timed(ctx context.Context, call func(context.Context) error) (time.Duration
 	return time.Since(began), err
 }
 
-// TestOutage has a balancer without a server for 8 s, and many calls. Only the write that meets the outage first fails.
+// TestOutage has a balancer without a server for 8 s, and many calls. Only the writes that meet the outage first fail.
 func TestOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBalanced(t)
 		b.downFor(8 * time.Second)
-		require.ErrorIs(t, b.write(t.Context()), nomad.ErrOutcomeUnknown)
+		b.failTwice(t)
 		var calls sync.WaitGroup
 		for range 200 {
 			calls.Go(func() { assert.NoError(t, b.read(t.Context())) })
@@ -95,7 +102,7 @@ func TestOutage(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		calls.Wait()
-		assert.Equal(t, 201, b.received("/v1/job/web"), "each write is sent once")
+		assert.Equal(t, 202, b.received("/v1/job/web"), "each write is sent once")
 		assert.LessOrEqual(t, b.received("/v1/status/"), 40, "the calls share their checks")
 
 		b.agent.ForgetRequests()
@@ -113,20 +120,21 @@ func TestOutageLimits(t *testing.T) {
 		want     time.Duration
 		attempts int
 	}{
-		{"the default", nomad.WithRetries(nomad.DefaultRetries), 16 * time.Second, 4},
+		{"the default", nomad.WithRetries(nomad.DefaultRetries), 21 * time.Second, 5},
 		{"no retries", nomad.WithRetries(0), 0, 1},
-		{"one retry", nomad.WithRetries(1), 4 * time.Second, 1},
-		{"many retries", nomad.WithRetries(100), 29 * time.Second, 8},
-		{"a time limit", nomad.WithTimeout(3 * time.Second), 3 * time.Second, 1},
+		{"two retries", nomad.WithRetries(2), 4 * time.Second, 3},
+		{"many retries", nomad.WithRetries(100), 30 * time.Second, 6},
+		{"a time limit", nomad.WithTimeout(3 * time.Second), 3 * time.Second, 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBalanced(t, row.option)
 			b.isDown.Store(true)
 			took, err := timed(t.Context(), b.read)
 			assert.ErrorContains(t, err, "/v1/jobs: 503", row.name)
-			assert.InDelta(t, row.want.Seconds(), took.Seconds(), 3, row.name)
+			assert.InDelta(t, row.want.Seconds(), took.Seconds(), 1, row.name)
 			assert.LessOrEqual(t, b.received("/v1/jobs"), row.attempts, row.name)
 
+			synctest.Wait()
 			b.agent.ForgetRequests()
 			time.Sleep(time.Minute)
 			assert.Empty(t, b.agent.Requests(), "nothing runs in the background")
@@ -134,25 +142,131 @@ func TestOutageLimits(t *testing.T) {
 	}
 }
 
-// TestLongOutage has calls after the Client has stopped waiting. Each is sent once and fails at once, until the cluster is back.
-func TestLongOutage(t *testing.T) {
+// TestOutageOfYesterday has an outage whose end no call has seen. It delays nothing, and takes no retry away.
+func TestOutageOfYesterday(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBalanced(t)
-		b.isDown.Store(true)
+		b.downFor(time.Hour)
 		require.Error(t, b.read(t.Context()))
-		for _, call := range []func(context.Context) error{b.read, b.write} {
-			time.Sleep(time.Minute)
-			b.agent.ForgetRequests()
-			took, err := timed(t.Context(), call)
-			assert.ErrorIs(t, err, nomad.ErrUnavailable)
-			assert.Less(t, took, 200*time.Millisecond)
-			assert.Equal(t, 1, b.received("/v1/job"))
+		time.Sleep(24 * time.Hour)
+		b.agent.ForgetRequests()
+		require.NoError(t, b.write(t.Context()))
+		assert.Len(t, b.agent.Requests(), 1)
+		b.downFor(15 * time.Second)
+		assert.NoError(t, b.read(t.Context()))
+	})
+}
+
+// TestOutageOfManyReads has far more reads than the budget has retries, which all fail at the same moment. They are all answered.
+func TestOutageOfManyReads(t *testing.T) {
+	for _, lasts := range []time.Duration{time.Millisecond, 12 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBalanced(t)
+			b.downFor(lasts)
+			var calls sync.WaitGroup
+			for range 1000 {
+				calls.Go(func() { assert.NoError(t, b.read(t.Context())) })
+			}
+			calls.Wait()
+			assert.Less(t, b.received("/v1/jobs"), 2100, "the failure and the success of each, and few others")
+		})
+	}
+}
+
+// TestFailureOfOthers has reads of a region without a leader, or of a path that a proxy refuses, 50 times a second. They do not multiply, and other requests are
+// neither delayed nor left without retries.
+func TestFailureOfOthers(t *testing.T) {
+	for _, row := range []struct {
+		failing *nomad.Request
+		fault   nomadtest.Fault
+	}{
+		{&nomad.Request{Path: "/v1/jobs", Query: url.Values{"region": {"us"}}}, nomadtest.Status(500, "rpc error: No cluster leader")},
+		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(429, "rate limited")},
+		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(503, "")},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			b := &balanced{Client: agent.Client(), agent: agent}
+			require.NoError(t, b.read(t.Context()))
+			var failures atomic.Int32
+			var losesRead atomic.Bool
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				switch {
+				case r.URL.Query().Get("region") == "us", r.URL.Path == "/v1/nodes":
+					failures.Add(1)
+					row.fault(w, r, next)
+				case r.Method == http.MethodPut:
+					w.Header().Set("X-Nomad-Index", "7")
+				case r.URL.Path == "/v1/jobs" && losesRead.Swap(false):
+					w.WriteHeader(http.StatusBadGateway)
+				default:
+					next(w, r)
+				}
+			})
+			var calls sync.WaitGroup
+			for i := range 1000 {
+				calls.Go(func() { b.Do(t.Context(), row.failing, nil) })
+				time.Sleep(20 * time.Millisecond)
+				if i%100 == 0 {
+					took, err := timed(t.Context(), b.write)
+					assert.NoError(t, err)
+					assert.Zero(t, took)
+					losesRead.Store(true)
+					took, err = timed(t.Context(), b.read)
+					assert.NoError(t, err)
+					assert.Less(t, took, 200*time.Millisecond)
+				}
+			}
+			calls.Wait()
+			assert.Less(t, failures.Load(), int32(1400))
+		})
+	}
+}
+
+// TestBlockingQueryInOutage has a blocking query that has waited for long when an election or a proxy ends it.
+func TestBlockingQueryInOutage(t *testing.T) {
+	for _, fault := range []nomadtest.Fault{nomadtest.Status(500, "rpc error: EOF"), nomadtest.Status(504, "")} {
+		for _, way := range []string{"Do", "HTTPClient"} {
+			synctest.Test(t, func(t *testing.T) {
+				agent := nomadtest.New(t).Agent("server-1")
+				client := agent.Client()
+				nameOf(t, client)
+				agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+					time.Sleep(4 * time.Minute)
+					agent.Inject(nomadtest.Status(500, "No cluster leader"), nomadtest.For(10*time.Second))
+					fault(w, r, next)
+				}, nomadtest.Times(1))
+				if way == "Do" {
+					_, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/jobs", Query: url.Values{"index": {"9999"}}}, nil)
+					assert.NoError(t, err)
+					return
+				}
+				res, err := client.HTTPClient().Get(client.Address() + "/v1/jobs?index=9999")
+				require.NoError(t, err)
+				res.Body.Close()
+				assert.Equal(t, http.StatusOK, res.StatusCode)
+			})
 		}
-		time.Sleep(time.Minute)
-		b.downFor(time.Millisecond)
-		require.NoError(t, b.read(t.Context()), "the check finds that it is over")
-		b.downFor(10 * time.Second)
-		require.NoError(t, b.read(t.Context()), "the next outage is waited for again")
+	}
+}
+
+// TestOutageOfFake has the fake agent of a program's test, which fails for ever after one success. It gets the retries, and no other request.
+func TestOutageOfFake(t *testing.T) {
+	var paths []string
+	agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		paths = append(paths, r.Method+" "+r.URL.Path)
+		if r.Method == http.MethodGet {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	inBubble(t, "it is not asked for the leader", agent, func(t *testing.T, client *nomad.Client) {
+		b := &balanced{Client: client}
+		require.NoError(t, b.write(t.Context()))
+		took, err := timed(t.Context(), b.read)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.Less(t, took, 2500*time.Millisecond)
+		require.NoError(t, b.write(t.Context()))
+		assert.Equal(t, "PUT /v1/job/web,"+strings.Repeat("GET /v1/jobs,", 5)+"PUT /v1/job/web", strings.Join(paths, ","))
 	})
 }
 
@@ -175,7 +289,7 @@ func TestHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBalanced(t)
 		b.isDown.Store(true)
-		require.ErrorIs(t, b.write(t.Context()), nomad.ErrOutcomeUnknown)
+		b.failTwice(t)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -194,7 +308,35 @@ func TestHeldBack(t *testing.T) {
 		assert.ErrorIs(t, closed, nomad.ErrClosed)
 
 		assert.NotErrorIs(t, errors.Join(limited, cancelled, closed), nomad.ErrOutcomeUnknown)
-		assert.Equal(t, 1, b.received("/v1/job/web"))
+		assert.Equal(t, 2, b.received("/v1/job/web"))
+	})
+}
+
+// TestHeldBackWithoutLeader has writes in a region that has lost its quorum. One with little time says why it was not sent. One with enough time is sent in the
+// end, and a change that the agent makes by itself is not held back.
+func TestHeldBackWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		b := &balanced{agent: cluster.Agent("server-1"), Client: cluster.Client("server-1")}
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Stop()
+		require.ErrorIs(t, b.read(t.Context()), nomad.ErrNoLeader)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		err := b.write(ctx)
+		assert.ErrorIs(t, err, nomad.ErrNoLeader)
+		assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
+
+		began := time.Now()
+		_, err = b.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/agent/force-leave", Query: url.Values{"node": {"server-2.global"}}}, nil)
+		assert.NoError(t, err)
+		assert.Zero(t, time.Since(began))
+
+		b.agent.Inject(nomadtest.Status(200, `{"Index":7}`), nomadtest.On("/v1/job/web"))
+		took, err := timed(t.Context(), b.write)
+		assert.NoError(t, err)
+		assert.Equal(t, 22*time.Second, took)
 	})
 }
 
@@ -215,7 +357,7 @@ func TestOutageOfLeader(t *testing.T) {
 				took, err := timed(t.Context(), b.read)
 				assert.NoError(t, err)
 				assert.InDelta(t, 15, took.Seconds(), 0.5)
-				assert.Equal(t, 2, b.received("/v1/jobs"))
+				assert.LessOrEqual(t, b.received("/v1/jobs"), 3)
 			})
 
 			time.Sleep(7 * time.Second)
@@ -229,14 +371,33 @@ func TestOutageOfLeader(t *testing.T) {
 	}
 }
 
-// TestOutageAndHealth asks for the health of an agent that is down. It is not reported as healthy when it is back.
-func TestOutageAndHealth(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBalanced(t)
-		b.downFor(5 * time.Second)
-		_, err := b.Agent.Health(t.Context())
-		assert.ErrorIs(t, err, nomad.ErrUnavailable)
-	})
+// TestOutageAndFailFast has calls that ask how things are. They do not wait until all is well again.
+func TestOutageAndFailFast(t *testing.T) {
+	for name, call := range map[string]func(context.Context, *balanced) error{
+		"Health":   func(ctx context.Context, b *balanced) error { _, err := b.Agent.Health(ctx); return err },
+		"Leader":   func(ctx context.Context, b *balanced) error { _, err := b.Status.Leader(ctx); return err },
+		"FailFast": func(ctx context.Context, b *balanced) error { return b.members(nomad.FailFast(ctx)) },
+		"Do": func(ctx context.Context, b *balanced) error {
+			_, err := b.Do(ctx, &nomad.Request{Path: "/v1/status/leader"}, nil)
+			return err
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBalanced(t)
+			b.downFor(2500 * time.Millisecond)
+			assert.ErrorIs(t, call(t.Context(), b), nomad.ErrUnavailable, name)
+			time.Sleep(3 * time.Second)
+		})
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			b := &balanced{Client: agent.Client()}
+			require.NoError(t, b.read(t.Context()))
+			agent.Inject(noLeaderAfter(5 * time.Second))
+			began := time.Now()
+			assert.ErrorIs(t, call(t.Context(), b), nomad.ErrNoLeader, name)
+			assert.Equal(t, 5*time.Second, time.Since(began), name)
+		})
+	}
 }
 
 // TestOutageOfNamedLeader has a server that still names the leader, but cannot reach it.
@@ -250,38 +411,48 @@ func TestOutageOfNamedLeader(t *testing.T) {
 			}
 			http.Error(w, "rpc error: EOF", http.StatusInternalServerError)
 		}, nomadtest.For(12*time.Second))
-		require.NoError(t, b.read(t.Context()))
-		assert.Equal(t, 2, b.received("/v1/jobs"))
+		took, err := timed(t.Context(), b.read)
+		assert.NoError(t, err)
+		assert.InDelta(t, 12, took.Seconds(), 0.5)
 	})
 }
 
-// TestOutageBehindFilter has a proxy that does not forward the check, and one request that fails.
+// TestOutageBehindFilter has a proxy that refuses or drops the check, and two requests that fail. The next one is not held back.
 func TestOutageBehindFilter(t *testing.T) {
-	for _, row := range []struct {
-		status      int
-		read, write time.Duration // how long they take at most
-	}{
-		{http.StatusForbidden, 200 * time.Millisecond, 300 * time.Millisecond},
-		{http.StatusNotFound, 200 * time.Millisecond, 300 * time.Millisecond},
-		{http.StatusOK, 200 * time.Millisecond, 300 * time.Millisecond},
-		{http.StatusServiceUnavailable, 4500 * time.Millisecond, 16500 * time.Millisecond}, // it looks like an outage
-	} {
+	for _, refuse := range []nomadtest.Fault{nomadtest.Status(403, ""), nomadtest.Status(404, ""), nomadtest.Status(429, ""), nomadtest.Status(200, "<html>"), nomadtest.Reset()} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBalanced(t)
-			b.agent.Inject(nomadtest.Status(row.status, "<html>Not here</html>"), nomadtest.On("/v1/status/leader"))
-			b.downFor(time.Millisecond)
-			took, err := timed(t.Context(), b.read)
-			assert.NoError(t, err, row.status)
-			assert.LessOrEqual(t, took, row.read, row.status)
-
-			b.downFor(time.Millisecond)
-			require.Error(t, b.write(t.Context()))
-			time.Sleep(time.Millisecond)
-			took, err = timed(t.Context(), b.write)
-			assert.NoError(t, err, row.status)
-			assert.LessOrEqual(t, took, row.write, row.status)
+			b.agent.Inject(refuse, nomadtest.On("/v1/status/leader"))
+			b.isDown.Store(true)
+			b.failTwice(t)
+			b.isDown.Store(false)
+			took, err := timed(t.Context(), b.write)
+			assert.NoError(t, err)
+			assert.Less(t, took, 100*time.Millisecond)
+			assert.Equal(t, 1, b.received("/v1/status/leader"))
 		})
 	}
+}
+
+// TestOutageBehindAuthentication has a proxy that requires a header which only the requests of other code have. The check has it too.
+func TestOutageBehindAuthentication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBalanced(t)
+		b.agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.Header.Get("X-Key") == "" {
+				w.WriteHeader(http.StatusUnauthorized)
+				return
+			}
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}, nomadtest.For(10*time.Second))
+		req, err := http.NewRequestWithContext(t.Context(), "GET", b.Address()+"/v1/jobs", nil)
+		require.NoError(t, err)
+		req.Header.Set("X-Key", "secret")
+		res, err := b.HTTPClient().Do(req)
+		require.NoError(t, err)
+		res.Body.Close()
+		assert.Equal(t, http.StatusOK, res.StatusCode)
+	})
 }
 
 // TestIdempotencyToken has changes whose first attempt ends with an unknown outcome. Only a dispatch with a token is sent again, and not at once.
@@ -335,8 +506,11 @@ func TestIdempotencyTokenAtHungAgent(t *testing.T) {
 		cluster.Agent("server-1").Inject(nomadtest.Stall())
 		cluster.Agent("server-2").Inject(nomadtest.Status(200, `{"DispatchedJobID":"pay/1"}`), nomadtest.On("/v1/job/pay/dispatch"))
 		dispatch := &nomad.Request{Method: "PUT", Path: "/v1/job/pay/dispatch", Query: url.Values{"idempotency_token": {"a"}}, Body: struct{}{}}
+		dispatch.Idempotent = true // which does not shorten the pause
+		began := time.Now()
 		_, err = client.Do(t.Context(), dispatch, nil)
 		require.NoError(t, err)
+		assert.Greater(t, time.Since(began), 8*time.Second, "3 s until the agent is left, and 5 s of pause")
 	})
 }
 

@@ -6,9 +6,60 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
+
+// repetition says when a request may be sent again if an agent may have acted on it.
+type repetition int
+
+const (
+	never repetition = iota
+	afterPause
+	atOnce
+)
+
+// repetition returns the class of a request. Nomad recognizes a dispatch by its idempotency token, but only once the earlier attempt has ended. Two at the same
+// moment make two jobs, or from Nomad 1.11.2 on name a job that does not exist. That holds also if the program calls the request idempotent.
+func (r *request) repetition() repetition {
+	switch {
+	case r.query.Get("idempotency_token") != "" && dispatchPath.MatchString(r.path):
+		return afterPause
+	case r.idempotent:
+		return atOnce
+	}
+	return never
+}
+
+// after decides what follows a failed attempt: with others, other agents get the request at once, and with again, it is sent again after a pause.
+func (r *request) after(err error) (others, again bool) {
+	if err == nil || r.upload.hasBegun() { // the part of the body that was read is gone
+		return false, false
+	}
+	isTemporary := errors.Is(err, ErrUnavailable)
+	if r.mayHaveActed && r.repetition() != atOnce {
+		return false, isTemporary && r.repetition() == afterPause
+	}
+	others = isTemporary || isUnsent(err) || r.path == eventsPath // agents do not say why an event stream does not begin
+	switch {
+	case errors.Is(err, ErrPermissionDenied):
+		// A server that has just started does not know the tokens yet, but others do.
+		return others || r.token+r.ownToken != "", r.settings.hasNewToken(r.token)
+	case errors.Is(err, ErrServerOnly), errors.Is(err, ErrClientOnly):
+		return true, false
+	case isCertificate(err):
+		return others, r.settings.tls.hasFiles() // which may be replaced right now
+	}
+	return others, isTemporary
+}
+
+// isUnsent reports whether a request has failed on the way to the agent.
+func isUnsent(err error) bool {
+	var failed failure
+	return errors.As(err, &failed) && failed.unsent
+}
 
 // hasNotActed reports whether the error of an attempt proves that the request has not taken effect, and never will. This one decision says both whether a
 // change may be sent again and whether its error is an ErrOutcomeUnknown.
@@ -25,10 +76,11 @@ func hasNotActed(err error) bool {
 }
 
 // refusals are the meanings of responses to requests that an agent has not carried out. Nomad reports many of them with the status 500.
-var refusals = []error{ErrNoLeader, ErrPermissionDenied, ErrInvalidArgument, ErrNotFound, ErrUnsupported, ErrServerOnly, ErrClientOnly}
+var refusals = []error{ErrPermissionDenied, ErrInvalidArgument, ErrNotFound, ErrUnsupported, ErrServerOnly, ErrClientOnly}
 
 // notPassedOn has what agents say of a request that did not reach the leader. After other words, the same text can be about a later step of the request.
-var notPassedOn = regexp.MustCompile(`^(rpc error: )*(failed to (get conn|start stream)|Not ready to serve consistent reads|No path to region|[Nn]o servers$)`)
+var notPassedOn = regexp.MustCompile(
+	`^(rpc error: |RPC Error:: 500,)*(No cluster leader|no leader|failed to (get conn|start stream)|Not ready to serve consistent reads|No path to region|[Nn]o servers$)`)
 
 // isRefusal reports whether a response says that the request was not carried out.
 func isRefusal(response *APIError) bool {
@@ -59,6 +111,19 @@ func (r *request) withOutcome(err error) error {
 	unknown := *response
 	unknown.kinds = append(slices.Clone(response.kinds), ErrOutcomeUnknown)
 	return &unknown
+}
+
+// tellOutcome makes a response to other code say that a change may have taken effect, if the response alone would deny that. It has come to a retry then, and
+// the doubt is about an earlier attempt. Only the status and the body reach Classify.
+func (r *request) tellOutcome(res *http.Response, err error) {
+	response, ok := err.(*APIError)
+	if !ok || !agentconn.IsChange(r.endpoint.method) || !r.mayHaveActed || !hasNotActed(err) {
+		return
+	}
+	text := response.Message + ": " + outcomeUnknown
+	res.Body, res.ContentLength = body{strings.NewReader(text), res.Body}, int64(len(text))
+	res.Header.Del("Content-Encoding")
+	res.Header.Set("Content-Length", strconv.Itoa(len(text)))
 }
 
 // changeError is why a change has failed without a response that says so.
@@ -102,9 +167,12 @@ func Classify(err error) error {
 	if !errors.As(err, &status) || status.StatusCode() < http.StatusMultipleChoices {
 		return &classifiedError{err, []error{ErrOutcomeUnknown}}
 	}
-	text := status.Body()
+	text, isUnknown := strings.CutSuffix(status.Body(), ": "+outcomeUnknown)
 	kinds, _ := new(endpoint).meaningOf(status.StatusCode(), text)
-	if !hasNotActed(&APIError{StatusCode: status.StatusCode(), Message: text, body: &text, kinds: kinds}) {
+	if doc, _ := documentOf(text); doc.Healthy != nil { // of Autopilot, whose status 429 is no limit on requests
+		kinds = []error{ErrUnhealthy}
+	}
+	if isUnknown || !hasNotActed(&APIError{StatusCode: status.StatusCode(), Message: text, body: &text, kinds: kinds}) {
 		kinds = append(kinds, ErrOutcomeUnknown)
 	}
 	return &classifiedError{err, kinds}

@@ -31,8 +31,10 @@ func (e statusError) StatusCode() int { return e.status }
 func (e statusError) Body() string    { return e.body }
 
 // postAsOthers sends a change in the way of the official client.
-func postAsOthers(client *nomad.Client) error {
-	res, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
+func postAsOthers(client *nomad.Client) error { return postTo(client, "/v1/jobs") }
+
+func postTo(client *nomad.Client, target string) error {
+	res, err := client.HTTPClient().Post(client.Address()+target, "application/json", strings.NewReader("{}"))
 	if err != nil {
 		return err
 	}
@@ -59,21 +61,23 @@ func TestOutcome(t *testing.T) {
 		respond   http.HandlerFunc
 		isUnknown bool
 	}{
-		"the leader is lost":       {status(500, "rpc error: EOF"), true},
-		"the leader steps down":    {status(500, "rpc error: leadership lost while committing log"), true},
-		"a later step fails":       {status(500, "rpc error: controller create volume: rpc error: failed to get conn: EOF"), true},
-		"a message nobody knows":   {status(500, "rpc error: something new"), true},
-		"a proxy gives up":         {status(504, ""), true},
-		"a full agent":             {status(429, testkit.Refusal), true},
-		"the connection is lost":   {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, true},
-		"the response is cut":      {func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "999") }, true},
-		"no leader":                {status(500, "rpc error: No cluster leader"), false},
-		"no way to the leader":     {status(500, "rpc error: failed to get conn: dial tcp 10.0.0.1:4647: connect: connection refused"), false},
-		"no way to the region":     {status(500, "No path to region"), false},
-		"the limit of a proxy":     {status(429, "slow down"), false},
-		"the token is refused":     {status(403, "Permission denied"), false},
-		"the request is malformed": {status(400, "Job must be specified"), false},
-		"a conflict":               {status(409, "{}"), false},
+		"the leader is lost":         {status(500, "rpc error: EOF"), true},
+		"the leader steps down":      {status(500, "rpc error: leadership lost while committing log"), true},
+		"a later step fails":         {status(500, "rpc error: controller create volume: rpc error: failed to get conn: EOF"), true},
+		"a later step has no leader": {status(500, "rpc error: controller create volume: rpc error: No cluster leader"), true},
+		"a proxy loses the agent":    {status(502, ""), true},
+		"a message nobody knows":     {status(500, "rpc error: something new"), true},
+		"a proxy gives up":           {status(504, ""), true},
+		"a full agent":               {status(429, testkit.Refusal), true},
+		"the connection is lost":     {func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }, true},
+		"the response is cut":        {func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "999") }, true},
+		"no leader":                  {status(500, "rpc error: No cluster leader"), false},
+		"no way to the leader":       {status(500, "rpc error: failed to get conn: dial tcp 10.0.0.1:4647: connect: connection refused"), false},
+		"no way to the region":       {status(500, "No path to region"), false},
+		"the limit of a proxy":       {status(429, "slow down"), false},
+		"the token is refused":       {status(403, "Permission denied"), false},
+		"the request is malformed":   {status(400, "Job must be specified"), false},
+		"a conflict":                 {status(409, "{}"), false},
 	} {
 		var requests atomic.Int32
 		agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -145,5 +149,23 @@ func TestOutcomeInGroup(t *testing.T) {
 			time.AfterFunc(time.Second, func() { cancel(notMade) })
 			assert.ErrorIs(t, put(ctx, cluster.Client("server-1")), nomad.ErrOutcomeUnknown)
 		}
+	})
+}
+
+// TestOutcomeOfLentRetry has a dispatch with a token whose first attempt may have made the job. The response to the last one alone would deny that.
+func TestOutcomeOfLentRetry(t *testing.T) {
+	var requests atomic.Int32
+	agent := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1) == 1 {
+			http.Error(w, "rpc error: EOF", http.StatusInternalServerError)
+			return
+		}
+		http.Error(w, "rpc error: No cluster leader", http.StatusInternalServerError)
+	})
+	inBubble(t, "Classify knows of both", agent, func(t *testing.T, client *nomad.Client) {
+		err := nomad.Classify(postTo(client, "/v1/job/pay/dispatch?idempotency_token=a"))
+		assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
+		assert.ErrorIs(t, err, nomad.ErrNoLeader)
+		assert.EqualValues(t, 2, requests.Load())
 	})
 }

@@ -1,87 +1,212 @@
 package nomad
 
 import (
-	"cmp"
-	"net"
+	"context"
+
+	"fmt"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"slices"
-	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
 )
 
-// region is what an agent that sees a leader has said about its region.
+// region decides which agents may get the requests of a Client, and with them its token. An agent of another region or cluster would answer for its own, and
+// may register jobs there even if the request names a region.
 type region struct {
+	given     []*url.URL // the addresses that the program has given
+	name      string     // by the options of the Client; empty if they have none
+	discovery *discovery // nil without WithDiscovery
+	transport *transport
+
+	known    atomic.Pointer[roster] // nil until an agent that was admitted has named its servers
+	areNomad atomic.Bool            // a response has shown that Nomad is behind the addresses: see showsNomad
+}
+
+// roster is what an agent has said about the servers of the region.
+type roster struct {
 	agent   *url.URL
-	servers []string // their addresses, as they stand in Raft
-	at      time.Time
-	urls    []*url.URL // the agents that the Client can use: with WithDiscovery the servers, and always the given addresses
+	servers []string   // their addresses, as they stand in Raft
+	urls    []*url.URL // the agents that can be used: with WithDiscovery the servers, and always the given addresses
+	lasting []*url.URL // the given addresses, except for those that have been discovered too: they end with their servers
 }
 
-// regionAge is how long the servers of a region are remembered. While a program sends no requests, or only reads a stream, all of them may be replaced.
-const regionAge = 10 * time.Minute
-
-// hasAny reports whether one of some servers belongs to the region.
-func (r *region) hasAny(servers []string) bool {
-	return slices.ContainsFunc(servers, func(server string) bool { return slices.Contains(r.servers, server) })
+// statement is what an agent says about its region.
+type statement struct {
+	agent      *url.URL
+	leader     string // empty if it sees none
+	leaderErr  error
+	servers    []string // none if it has not joined yet
+	serversErr error
 }
 
-// hasMember reports whether a discovered agent that names some servers belongs to the region. It is not enough that it names itself: so does a server of
-// another cluster that has been given the same IP address.
-func (r *region) hasMember(agent *url.URL, servers []string) bool {
-	if len(r.servers) == 1 {
-		return r.hasAny(servers)
+// regionName returns the name of the region that the agents are expected to be in, or "". The name in their certificates counts most, because WithRegion can
+// also name a region that they pass requests on to.
+func (s *settings) regionName() string {
+	var certified string
+	switch {
+	case s.tls != nil:
+		certified = s.tls.ServerName
+	case s.tlsConfig != nil:
+		certified = s.tlsConfig.ServerName
 	}
-	isItself := func(server string) bool { return ipOf(server) == agent.Hostname() }
-	return r.hasAny(slices.DeleteFunc(slices.Clone(servers), isItself))
+	if !nomadName.MatchString(certified) {
+		return s.region
+	}
+	if nomadName.MatchString(s.serverName) {
+		certified = s.serverName
+	}
+	return strings.Split(certified, ".")[1]
 }
 
-// ipOf returns the IP address of a server in Raft, or "" if it has none.
-func ipOf(server string) string {
-	address, err := netip.ParseAddrPort(server)
-	if err != nil {
-		return ""
+// urls returns the agents that can be used.
+func (g *region) urls() []*url.URL {
+	if known := g.known.Load(); known != nil {
+		return known.urls
 	}
-	return address.Addr().String()
+	return g.given
 }
 
-// urlsOf returns the addresses of some servers, and after them the other given addresses, which may belong to servers that are long gone. An agent keeps the URL
-// that it has in former, because agents are compared by these pointers.
-func (d *discovery) urlsOf(servers []string, given, former []*url.URL) []*url.URL {
-	first := given[0]
-	port := first.Port()
-	if d.port != 0 {
-		port = strconv.Itoa(d.port)
+// isDiscovered reports whether an address is that of a server in Raft. When the server has been replaced, it can belong to anybody.
+func (g *region) isDiscovered(agent *url.URL) bool {
+	known := g.known.Load()
+	return known != nil && !slices.Contains(known.lasting, agent)
+}
+
+// hear asks an agent for the leader and the servers of its region.
+func (g *region) hear(ctx context.Context, s *settings, agent *url.URL) statement {
+	ctx, cancel := withProbeLimit(ctx)
+	defer cancel()
+	said := statement{agent: agent}
+	said.leaderErr = g.query(ctx, s, agent, leaderPath, "", &said.leader)
+	said.serversErr = said.leaderErr
+	if said.leaderErr == nil {
+		said.serversErr = g.query(ctx, s, agent, peersPath, "", &said.servers)
 	}
-	port = cmp.Or(port, map[string]string{"http": "80", "https": "443"}[first.Scheme])
-	var urls []*url.URL
-	add := func(agent *url.URL) {
-		if !slices.Contains(urls, agent) {
-			urls = append(urls, agent)
-		}
+	return said
+}
+
+// withProbeLimit gives an agent a second to respond.
+func withProbeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, time.Second, &cause{context.DeadlineExceeded, time.Second})
+}
+
+// query asks an agent what it knows by itself about a region, by default its own. That requires no token and no leader.
+func (g *region) query(ctx context.Context, s *settings, agent *url.URL, path, region string, out any) error {
+	if g.isDiscovered(agent) {
+		s = s.withoutHeaders()
 	}
-	for _, server := range servers {
-		ip := ipOf(server)
-		if ip == "" {
+	r := s.newRequest(&endpoint{name: "WithAddresses", method: http.MethodGet, path: path}, stale)
+	r.agent, r.region, r.areNomad = agent, region, &g.areNomad
+	return r.fetch(ctx, g.transport.attempt, out)
+}
+
+// admit returns nil if an agent may get requests, or else why it may not. What an admitted agent says is known about the region from then on.
+func (g *region) admit(ctx context.Context, s *settings, said statement, isInUse bool) error {
+	known := g.known.Load()
+	var err error
+	switch {
+	case g.definesRegion(said.agent, isInUse):
+	case known == nil:
+		err = g.admitAtStart(ctx, s, said)
+	case said.serversErr != nil:
+		err = said.serversErr
+	case !g.namesKnownServer(known, said):
+		err = refusal(said.agent, "belongs to another region or cluster: it names none of the servers that %s has named", known.agent)
+	}
+	// A server that has been removed sees no leader, and still names the servers of that time.
+	isCurrent := said.leader != "" || known == nil && said.agent == g.given[0]
+	if err == nil && isCurrent && len(said.servers) > 0 {
+		g.learn(said)
+	}
+	return err
+}
+
+// definesRegion reports whether an agent needs no proof, because the program has chosen it to say what the region is. At first that is the first address, and
+// then the given address in use. With WithDiscovery the first address stays so, because it is all that is left if the servers are replaced between two requests.
+func (g *region) definesRegion(agent *url.URL, isInUse bool) bool {
+	isFirst := agent == g.given[0]
+	switch {
+	case g.known.Load() == nil:
+		return isFirst
+	case g.isDiscovered(agent):
+		return false
+	}
+	return isInUse || isFirst && g.discovery != nil
+}
+
+// namesKnownServer reports whether an agent names one of the servers of the region. For a discovered one it is not enough to name itself, if there are others:
+// so does a server of another cluster that has been given the same IP address.
+func (g *region) namesKnownServer(known *roster, said statement) bool {
+	servers := said.servers
+	if g.isDiscovered(said.agent) && len(known.servers) > 1 {
+		servers = slices.DeleteFunc(slices.Clone(servers), func(server string) bool { return ipOf(server) == said.agent.Hostname() })
+	}
+	return overlap(servers, known.servers)
+}
+
+func overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(server string) bool { return slices.Contains(b, server) })
+}
+
+// admitAtStart decides about an agent while the first address has not said what the region is, because it is down or has not joined yet.
+//
+// An agent of the region that the options name is admitted. Any other one must not be contradicted by another address. If the options name another region
+// than its own, most addresses have to agree with it: then the program wants them to pass its requests on.
+func (g *region) admitAtStart(ctx context.Context, s *settings, said statement) error {
+	if said.leaderErr != nil {
+		return said.leaderErr
+	}
+	if g.name != "" && g.isInNamedRegion(ctx, s, said) {
+		return nil
+	}
+	agreeing := 1
+	for _, agent := range g.given[1:] {
+		if agent == said.agent || len(said.servers) == 0 {
 			continue
 		}
-		agent := &url.URL{Scheme: first.Scheme, Host: net.JoinHostPort(ip, port)}
-		known := slices.Concat(given, former, urls)
-		if i := slices.IndexFunc(known, func(u *url.URL) bool { return hostOf(u) == hostOf(agent) }); i >= 0 {
-			agent = known[i]
+		other := g.hear(ctx, s, agent)
+		switch {
+		case overlap(other.servers, said.servers):
+			agreeing++
+		case len(other.servers) > 0:
+			return refusal(said.agent, "and %s belong to different regions or clusters, and %s has not said which is right: remove one of them, or use WithRegion", agent, g.given[0])
 		}
-		add(agent)
 	}
-	for _, agent := range given {
-		add(agent)
+	if g.name != "" && agreeing <= len(g.given)/2 {
+		return refusal(said.agent, "has not shown that it belongs to the region %s, and %s has not said what the region is", g.name, g.given[0])
 	}
-	return urls
+	return nil
 }
 
-// withoutHeaders returns settings with which a request carries no password and no header of WithHeader.
-func (s *settings) withoutHeaders() *settings {
-	bare := *s
-	bare.header = http.Header{"User-Agent": s.header["User-Agent"]}
-	return &bare
+// isInNamedRegion reports whether an agent names the same leader for its own region as for the one that the options name.
+func (g *region) isInNamedRegion(ctx context.Context, s *settings, said statement) bool {
+	ctx, cancel := withProbeLimit(ctx)
+	defer cancel()
+	var leader string
+	return g.query(ctx, s, said.agent, leaderPath, g.name, &leader) == nil && leader == said.leader
+}
+
+// learn replaces what is known about the servers.
+func (g *region) learn(said statement) {
+	next := &roster{agent: said.agent, servers: said.servers, urls: g.given, lasting: g.given}
+	if g.discovery != nil {
+		if known := g.known.Load(); known != nil {
+			next.lasting = known.lasting
+		}
+		discovered := g.discovery.urlsOf(said.servers, slices.Concat(g.given, g.urls()))
+		next.urls = slices.Concat(discovered, without(g.given, discovered))
+		next.lasting = without(next.lasting, discovered)
+	}
+	g.known.Store(next)
+}
+
+func without(urls, others []*url.URL) []*url.URL {
+	return slices.DeleteFunc(slices.Clone(urls), func(u *url.URL) bool { return slices.Contains(others, u) })
+}
+
+// refusal says why an agent is not admitted. That can change, as when the first address is back.
+func refusal(agent *url.URL, format string, args ...any) error {
+	return &requestError{"nomad: " + agent.String() + " " + fmt.Sprintf(format, args...), ErrUnavailable}
 }

@@ -35,7 +35,22 @@ type endpoint struct {
 	secrets   *regexp.Regexp                   // what of its messages is secret, if anything
 	unhealthy int                              // the status with which it sends its document if something is unhealthy
 	decode    func(body []byte, out any) error // nil stands for decodeJSON
+
+	isAnyDocument bool // the program chooses what the response is decoded into, so nothing limits its values
 }
+
+// These are the paths that the way of a request knows, whichever way it was made.
+const (
+	leaderPath    = "/v1/status/leader"
+	peersPath     = "/v1/status/peers"
+	regionsPath   = "/v1/regions"
+	healthPath    = "/v1/agent/health"
+	autopilotPath = "/v1/operator/autopilot/health" // it has the status 429 if a server is unhealthy
+	eventsPath    = "/v1/event/stream"
+)
+
+// stale is the query with which a server answers by itself, also without a leader.
+var stale = url.Values{"stale": {"true"}}
 
 // request is a request, with all that decides how it is sent and what its errors say. There is one kind: requests of other code, which come through
 // HTTPClient, differ only in their template.
@@ -52,7 +67,8 @@ type request struct {
 	region     string  // that the request is for, unless its query has one; empty for the agent's own
 	upload     *upload // the body, if it can be read only once
 	idempotent bool
-	wait       time.Duration // how long a blocking query may take beyond the time limit
+	wait       time.Duration // how long it may take beyond the time limit
+	isBlocking bool          // it spends that time waiting for a change
 	anyContent bool          // the response can be a web page
 	endless    bool          // the response is a log or events: it ends when another agent is in use
 	named      *url.URL      // the only agent that may get it, if a lent request names one
@@ -66,6 +82,10 @@ type request struct {
 	agent    *url.URL  // that is asked; nil for a lent request to another host
 	deadline time.Time // when there is no time left to send it again
 	attempts int
+	retries  int          // of WithRetries, that it has used or waited out
+	budget   *retryBudget // that the retry under way is taken from, if any
+
+	areNomad *atomic.Bool // of the agents; nil if the agent is not to be asked about its response
 
 	mayHaveActed bool // an attempt has succeeded, or has failed without proof that it had no effect
 
@@ -126,6 +146,23 @@ func (s *settings) newJSONRequest(ep *endpoint, body any) (*request, error) {
 	return r, nil
 }
 
+// question makes a request that the Client sends on behalf of another one. It is for the same region, and has the same token and headers, which a proxy may
+// require.
+func (r *request) question(path string, query url.Values) *request {
+	q := r.settings.newRequest(&endpoint{name: r.endpoint.name, method: http.MethodGet, path: path}, query)
+	q.namespace, q.region = "", r.targetRegion()
+	q.token, q.ownToken, q.renewed = r.token, r.ownToken, r.renewed
+	for name, values := range r.template.Header {
+		if !aboutContent.MatchString(name) {
+			q.template.Header[name] = slices.Clone(values)
+		}
+	}
+	return q
+}
+
+// aboutContent matches the headers that belong to one request, and not to its sender.
+var aboutContent = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
+
 // setBody sets a body that can be sent again.
 func (r *request) setBody(text []byte) {
 	r.upload = nil
@@ -152,7 +189,7 @@ func (r *request) newBody() (io.ReadCloser, error) {
 // readJob finds out which namespace and region a request with a job is for: those of the job, or else the Client's. Agents look at the query first, and
 // would take the Client's for those of the request.
 func (r *request) readJob(ctx context.Context) error {
-	if r.namespace+r.region == "" || !strings.HasPrefix(r.path, "/v1/job") {
+	if r.namespace+r.region == "" || !r.hasJob() {
 		return nil
 	}
 	body, err := r.newBody()
@@ -167,13 +204,26 @@ func (r *request) readJob(ctx context.Context) error {
 	var sent struct {
 		Job struct{ Namespace, Region string }
 	}
-	_ = json.Unmarshal(text, &sent)  // a body that is not a job names no region
-	if sent.Job.Region == "global" { // as the official client says of a job without a region
-		sent.Job.Region = ""
+	_ = json.Unmarshal(text, &sent) // a body that is not a job names no region
+	// The official client's Job.Canonicalize fills in these two names, so they are no wish.
+	if sent.Job.Namespace != "default" {
+		r.namespace = cmp.Or(sent.Job.Namespace, r.namespace)
 	}
-	r.namespace = cmp.Or(sent.Job.Namespace, r.namespace)
-	r.region = cmp.Or(sent.Job.Region, r.region)
+	if sent.Job.Region != "global" {
+		r.region = cmp.Or(sent.Job.Region, r.region)
+	}
 	return nil
+}
+
+// jobAction matches the changes below /v1/job/ID that have no job in their body. An ID can have slashes, so agents too tell them by their end.
+var jobAction = regexp.MustCompile(`^/v1/job/.+/(dispatch(/payload)?|evaluate|periodic/force|revert|stable|scale|action|tag)$`)
+
+// hasJob reports whether the request registers or plans a job.
+func (r *request) hasJob() bool {
+	if r.endpoint.method != http.MethodPut && r.endpoint.method != http.MethodPost {
+		return false
+	}
+	return r.path == "/v1/jobs" || strings.HasPrefix(r.path, "/v1/job/") && !jobAction.MatchString(r.path)
 }
 
 // readAll reads a body until it or the context ends. It does not wait for a Read that goes on after that, as package http does not either: closing some
@@ -199,9 +249,13 @@ func readAll(ctx context.Context, body io.ReadCloser) ([]byte, error) {
 	}
 }
 
-// setDeadline sets when there is no time left to send the request again: after a limit, or with the context.
-func (r *request) setDeadline(ctx context.Context, limit time.Duration) {
-	r.deadline = time.Now().Add(limit)
+// setDeadline sets when there is no time left to send the request again: after the limit of WithTimeout, or with the context. A blocking query has its wait on
+// top, because a retry does not wait again. A profile has not: a retry would need all of its duration.
+func (r *request) setDeadline(ctx context.Context) {
+	r.deadline = time.Now().Add(r.settings.timeout)
+	if r.isBlocking {
+		r.deadline = r.deadline.Add(r.wait)
+	}
 	if callers, ok := ctx.Deadline(); ok && callers.Before(r.deadline) {
 		r.deadline = callers
 	}
@@ -242,7 +296,7 @@ func (r *request) direct(req *http.Request) {
 	if query := r.fullQuery(); len(query) > len(r.query) { // or it stays as other code has written it
 		req.URL.RawQuery = query.Encode()
 	}
-	if r.attempts > 1 && r.wait > 0 { // a blocking query does not wait again: there may be no time for that
+	if r.attempts > 1 && r.isBlocking { // a blocking query does not wait again: there may be no time for that
 		query := req.URL.Query()
 		query.Del("index")
 		req.URL.RawQuery = query.Encode()
@@ -275,29 +329,39 @@ func (r *request) fullQuery() url.Values {
 	return withDefault(withDefault(r.query, "namespace", r.namespace), "region", r.region)
 }
 
+// targetRegion returns the region that the request is for, or "" for the agent's own.
+func (r *request) targetRegion() string {
+	if r.query.Has("region") {
+		return r.query.Get("region")
+	}
+	return r.region
+}
+
 // dispatchPath matches the endpoints that dispatch a job.
 var dispatchPath = regexp.MustCompile(`^/v1/job/.+/dispatch(/payload)?$`)
 
-// hasIdempotencyToken reports whether the request is a dispatch that Nomad recognizes when it comes again. It is not quite idempotent, because Nomad
-// recognizes it only once the earlier attempt has ended. Two at the same moment make two jobs, or from Nomad 1.11.2 on name a job that does not exist.
-func (r *request) hasIdempotencyToken() bool {
-	return r.query.Get("idempotency_token") != "" && dispatchPath.MatchString(r.path)
+// isAboutHealth reports whether the request asks if the cluster works. Such a request must not wait until it does.
+func (r *request) isAboutHealth() bool {
+	return r.path == healthPath || r.path == leaderPath || r.path == autopilotPath
 }
+
+// isForServer reports whether a change is passed on to the leader. Those below /v1/agent/ are made by the agent itself.
+func (r *request) isForServer() bool { return !strings.HasPrefix(r.path, "/v1/agent/") }
 
 // isStale reports whether a server may answer the request from its own state, without the leader.
 func (r *request) isStale() bool { return r.query.Has("stale") && r.query.Get("stale") != "false" }
 
-// blockingWait returns how long an agent may hold a request until something changes; 0 if the query is not blocking.
-func blockingWait(query url.Values) time.Duration {
-	if index := query.Get("index"); index == "" || index == "0" {
-		return 0
+// setBlocking notes whether the request is a blocking query, and how long an agent may hold it until something changes.
+func (r *request) setBlocking() {
+	if index := r.query.Get("index"); index == "" || index == "0" {
+		return
 	}
 	const longest = 5 * time.Minute // for agents, which add up to a sixteenth
-	wait, err := time.ParseDuration(query.Get("wait"))
+	wait, err := time.ParseDuration(r.query.Get("wait"))
 	if err != nil || wait <= 0 || wait > longest {
 		wait = longest
 	}
-	return wait + wait/16
+	r.isBlocking, r.wait = true, wait+wait/16
 }
 
 // withDefault returns query with a value for name, unless it has one or the value is empty. It does not change query.

@@ -21,9 +21,6 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// smallResponse is the default limit of a response in bytes. It fits all that does not grow with the cluster.
-const smallResponse = 1 << 20
-
 // maxErrorBody is how many bytes of a response that reports a failure say what it means.
 const maxErrorBody = 64 << 10
 
@@ -43,7 +40,7 @@ func readBody(ctx context.Context, into *bytes.Buffer, body io.Reader, limit int
 	return nil
 }
 
-// check returns what is wrong with a response. If nothing is, it decompresses the body, but not for lent requests: their sender does that.
+// check returns what is wrong with a response. If nothing is, it decompresses the body.
 func (r *request) check(ctx context.Context, res *http.Response) error {
 	contentType := res.Header.Get("Content-Type")
 	switch {
@@ -55,6 +52,14 @@ func (r *request) check(ctx context.Context, res *http.Response) error {
 		return fmt.Errorf("%w: status %d, content type %q: it is a web page, not a response of Nomad's API", ErrInvalidResponse, res.StatusCode, contentType)
 	case res.StatusCode < 200, res.StatusCode == http.StatusPartialContent:
 		return fmt.Errorf("%w: status %d", ErrInvalidResponse, res.StatusCode)
+	}
+	return r.decompress(res)
+}
+
+// decompress decompresses the body of a response, but not for other code: that does it by itself.
+func (r *request) decompress(res *http.Response) error {
+	if r.isLent {
+		return nil
 	}
 	return unzip(res)
 }
@@ -94,7 +99,7 @@ func (r *request) failureOf(ctx context.Context, res *http.Response) error {
 		readBody(ctx, &text, content.Body, smallResponse)
 	}
 	if doc, err := documentOf(text.String()); res.StatusCode == r.endpoint.unhealthy && err == nil && doc.isHealth() {
-		return unzip(res)
+		return r.decompress(res)
 	}
 	return r.responseError(res, text.String())
 }
@@ -244,41 +249,31 @@ func (ep *endpoint) meaningOf(status int, text string) (kinds []error, hint stri
 // isResponse reports whether an error is a response.
 func isResponse(err error) bool { return errors.As(err, new(*APIError)) }
 
-// after decides what follows a failed attempt: with others, other agents get the request at once, and with again, it is sent again after a pause. If an agent
-// may have acted on a request, that is safe only if the request is idempotent, or after a pause if it has an idempotency token.
-func (r *request) after(err error) (others, again bool) {
-	if err == nil || r.upload.hasBegun() { // the part of the body that was read is gone
-		return false, false
-	}
-	isTemporary := errors.Is(err, ErrUnavailable)
-	if r.mayHaveActed && !r.idempotent {
-		return false, isTemporary && r.hasIdempotencyToken()
-	}
-	switch {
-	case errors.Is(err, ErrPermissionDenied):
-		// A server that has just started does not know the tokens yet, but others do.
-		return r.token+r.ownToken != "", r.settings.hasNewToken(r.token)
-	case errors.Is(err, ErrServerOnly), errors.Is(err, ErrClientOnly):
-		return true, false
-	case isCertificate(err):
-		return isTemporary || isUnsent(err), r.settings.tls.hasFiles() // which may be replaced right now
-	}
-	return isTemporary || isUnsent(err), isTemporary
+// showsOutage reports whether the error of a question says that the agent or its leader cannot be reached. A question that is refused or dropped says nothing:
+// a proxy may limit the rate of requests, or forward only some paths.
+func showsOutage(err error) bool {
+	return errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrTooManyRequests) && !agentconn.IsLost(err)
 }
 
-// isUnsent reports whether a request has failed on the way to the agent.
-func isUnsent(err error) bool {
-	var failed failure
-	return errors.As(err, &failed) && failed.unsent
+// isNoPath reports whether an agent says that it knows no living server of a region.
+func isNoPath(err error) bool {
+	response, ok := errors.AsType[*APIError](err)
+	return ok && strings.Contains(response.Message, "No path to region")
 }
 
-// decodeResponse decodes the body of a response into out.
-func (ep *endpoint) decodeResponse(res *http.Response, body []byte, out any) error {
+// decodeResponse decodes the body of a response, which was read with a limit, into out.
+func (ep *endpoint) decodeResponse(res *http.Response, body []byte, limit int64, out any) error {
 	decode := ep.decode
 	if decode == nil {
 		decode = func(body []byte, out any) error { return decodeJSON(body, out) }
 	}
-	err := decode(body, out)
+	var err error
+	if !ep.isAnyDocument {
+		err = checkValues(body, limit)
+	}
+	if err == nil {
+		err = decode(body, out)
+	}
 	if result, ok := out.(interface{ check() error }); err == nil && ok {
 		err = result.check() // whether it is the document of the endpoint
 	}

@@ -23,13 +23,15 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// transport is an http.Client and its connections. A Client shares it with its copies.
+// transport is an http.Client, its connections and the budgets for retries on them. A Client shares it with its copies.
 type transport struct {
 	http  http.Client
 	pool  *agentconn.Pool // nil with WithHTTPClient
 	own   *http.Client    // of WithHTTPClient
 	open  context.Context // until the Client is closed
 	close context.CancelFunc
+
+	budgets table[budgetKey, retryBudget]
 }
 
 // newTransport makes the transport that the settings describe. It connects to nothing.

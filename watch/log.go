@@ -97,7 +97,7 @@ type logReader func(ctx context.Context, log *nomad.LogStream, emit func(LogEven
 func followLog(ctx context.Context, agent LogAgent, opts nomad.MonitorOptions, read logReader) iter.Seq2[LogEvent, error] {
 	opts.JSON = true
 	return sequence(ctx, func(emit func(LogEvent) bool) error {
-		ctx, cancel := context.WithCancel(ctx)
+		ctx, cancel := context.WithCancel(nomad.FailFast(ctx))
 		defer cancel()
 		p := startPulse(ctx)
 		since := time.Now()

@@ -23,8 +23,7 @@
 //
 // Failed polls do not end a loop. They are one event [Outage], and [OutageOver] when the agent responds again. If the Err of
 // an Outage is not ErrUnavailable, waiting rarely helps: the address, the token or a certificate is wrong. With several addresses
-// (nomad.WithAddresses) there is no outage while one of the agents can be used. A poll of Members waits for an agent that is down,
-// so its Outage comes after about 20 s; nomad.WithRetries shortens that.
+// (nomad.WithAddresses) there is no outage while one of the agents can be used.
 //
 // A loop ends with the error of the context, with ErrClosed if the Client was closed, or with ErrInvalidArgument for an argument
 // that cannot be used. Closing the Client does not end a log that is open: cancel the context.
@@ -312,7 +311,7 @@ func isFinal(err error) bool {
 // 5 s to respond.
 func limited[R any](ctx context.Context, poll func(context.Context) (R, error)) (R, error) {
 	const limit = 15 * time.Second
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w: no response within %v", nomad.ErrUnavailable, limit))
+	ctx, cancel := context.WithTimeoutCause(nomad.FailFast(ctx), limit, fmt.Errorf("%w: no response within %v", nomad.ErrUnavailable, limit))
 	defer cancel()
 	return poll(ctx)
 }

@@ -26,26 +26,19 @@ func together(t *testing.T, n int, call func() error) {
 
 // TestRetriesOfManyCalls counts the requests that an agent in trouble gets.
 func TestRetriesOfManyCalls(t *testing.T) {
-	inBubble(t, "a Client and its copies share their checks, and in a long outage nothing is sent again", func(t *testing.T) {
+	inBubble(t, "a Client and its copies have 100 retries, and one more each second", func(t *testing.T) {
 		agent := nomadtest.New(t).Agent("server-1")
+		trouble := agent.Inject(nomadtest.Status(http.StatusServiceUnavailable, "no"))
 		client := agent.Client()
-		require.NoError(t, callNamed("Members")(t.Context(), client))
-		requests := agent.Inject(nomadtest.Status(http.StatusServiceUnavailable, "no"), nomadtest.On("members"))
-		checks := agent.Inject(nomadtest.Status(http.StatusServiceUnavailable, "no"))
-		callMany := func() {
-			together(t, 500, func() error {
-				same, err := client.With(nomad.WithRegion("global"))
-				assert.Equal(t, "unavailable", outcome(callNamed("Members")(t.Context(), same)))
-				return err
-			})
-		}
-		callMany()
-		inFirstSeconds := requests.Hits()
-		assert.InDelta(t, 500, inFirstSeconds, 5)
-		assert.LessOrEqual(t, checks.Hits(), 70)
+		together(t, 500, func() error {
+			same, err := client.With(nomad.WithRegion("global"))
+			assert.Equal(t, "unavailable", outcome(callNamed("Members")(t.Context(), same)))
+			return err
+		})
+		assert.InDelta(t, 600, trouble.Hits(), 5)
 		time.Sleep(time.Minute)
-		callMany()
-		assert.Equal(t, 500, requests.Hits()-inFirstSeconds)
+		assert.Error(t, callNamed("Members")(t.Context(), client))
+		assert.InDelta(t, 605, trouble.Hits(), 5)
 	})
 }
 

@@ -209,14 +209,6 @@ func (c *faulty) readRequest() bool {
 			return false
 		}
 		head = append(head, buffer[:n]...)
-		if bytes.HasPrefix(head, []byte("OPTIONS * ")) { // the ping before a change, which then gets a connection of its own
-			c.say(whole("200 OK", "text/plain", ""))
-			return false
-		}
-		if bytes.HasPrefix(head, []byte("GET /v1/regions")) { // the question after an empty response
-			c.say(whole("200 OK", "application/json", `["global"]`))
-			return false
-		}
 	}
 	return true
 }

@@ -53,8 +53,8 @@ func TestResponses(t *testing.T) {
 		want, says, never string
 		attempts          int // with two retries
 	}{
-		"a stale read without a leader":            {500, agents, "no leader", request("/v1/jobs"), "ErrNoLeader", "", "", 3},
-		"the same, forwarded twice":                {500, agents, "rpc error: rpc error: no leader", members, "ErrNoLeader", "", "", 3},
+		"a stale read without a leader":            {500, agents, "no leader", request("/v1/jobs"), "ErrNoLeader", "", "", 1},
+		"the same, forwarded twice":                {500, agents, "rpc error: rpc error: no leader", members, "ErrNoLeader", "", "", 1},
 		"a failure that only mentions a leader":    {500, agents, "no leader election is configured", members, "status", "", "", 1},
 		"a server without a leader":                {500, json, `{"server":{"ok":false,"message":"No cluster leader"}}`, callNamed("Health"), "ErrNoLeader ErrUnhealthy", "", "", 1},
 		"the health of an agent, by Do":            {500, json, `{"server":{"ok":false,"message":"server not enabled"}}`, request("/v1/agent/health"), "status", "", "proxy", 1},

@@ -42,6 +42,7 @@ type conn struct {
 	hasResponded bool                  // a response to a request has begun
 	notHTTP      bool                  // what has arrived is no HTTP response. net/http has the better error then
 	lost         atomic.Pointer[error] // why the other side has ended the connection
+	isUnserved   atomic.Bool           // the agent has refused the connection in a way that keeps it from reading a request
 }
 
 // connect makes the connection.
@@ -232,7 +233,7 @@ func (c *conn) accepted() {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if c.isClosed {
+	if c.isClosed || c.isAccepted { // a spare connection was accepted before its first request
 		return
 	}
 	c.isAccepted, a.hasServed = true, true
@@ -284,6 +285,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	switch {
 	case !c.hasResponded && isFull(p[:n]):
+		c.isUnserved.Store(c.agent.scheme == "http" && bytes.HasPrefix(p[:n], rawRefusal))
 		n, err = 0, c.agent.refused(true)
 	case n > 0 && c.isIdle.Load() && !c.isTunnel: // nobody has asked for it, and net/http would write it to the log
 		n, err = 0, io.EOF
@@ -304,6 +306,9 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) isRefusal(err error) bool {
 	return IsLost(err) && !errors.Is(err, net.ErrClosed) && time.Since(c.created) < time.Second
 }
+
+// rawRefusal is how an agent itself begins its refusal of a connection. A proxy that passes it on, and may use TLS on the way to the agent, writes other headers.
+var rawRefusal = []byte("HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: ")
 
 // isFull reports whether an agent says that it is full. The 429 of a proxy says something else.
 func isFull(first []byte) bool {

@@ -130,7 +130,7 @@ func TestNextRequest(t *testing.T) {
 			time.AfterFunc(8*time.Second, func() { a.set(100, false) })
 		}, within: 9 * time.Second, isGET: true},
 		{name: "the TLS handshake hangs", scheme: "https", before: func(a *agent) { a.end(false); a.isHung.Store(true) },
-			err: "context deadline exceeded", within: 30 * time.Second, after: func(a *agent) { a.isHung.Store(false) }},
+			err: "no response within 30s", within: 30 * time.Second, after: func(a *agent) { a.isHung.Store(false) }},
 	} {
 		for _, method := range []string{"GET", "POST"} {
 			if test.isGET && method != "GET" {

@@ -13,6 +13,10 @@ import (
 // maxPingBody is how many bytes of the response to a ping are read. An agent sends none, but a proxy can send an error page.
 const maxPingBody = 16 << 10
 
+// maxDroppedPings is after how many pings without a response a change is sent without one. An agent that is full says so, or ends the handshake, so these are
+// dropped by a proxy. If that is wrong, the change fails with an unknown outcome.
+const maxDroppedPings = 3
+
 // errNoPings reports that the other side has responded to a ping and closed the connection, as some proxies do.
 var errNoPings = errors.New("the connection was closed after a ping")
 
@@ -28,9 +32,9 @@ func IsRefusal(body []byte) bool {
 
 // getAccepted is like get, but it pings a connection on which the agent has not responded yet, and takes another one if the agent refuses that.
 func (a *agent) getAccepted(ctx context.Context, began time.Time) (*conn, error) {
-	for {
+	for dropped := 0; ; {
 		c, err := a.get(ctx, began)
-		if err != nil || c.isUsed {
+		if err != nil || c.isUsed || dropped == maxDroppedPings {
 			return c, err
 		}
 		err = c.ping(ctx)
@@ -42,8 +46,12 @@ func (a *agent) getAccepted(ctx context.Context, began time.Time) (*conn, error)
 		case err == errNoPings:
 			return a.get(ctx, began)
 		}
-		if refusal := a.refusal(); refusal != nil && IsLost(err) { // the agent has closed the connection without a word
+		if refusal := a.refusal(); refusal != nil && IsLost(err) { // the connection was closed without a word
 			err = refusal
+		}
+		if err == ErrNoResponse {
+			dropped++
+			continue
 		}
 		if time.Since(began) >= a.patience(ctx, err) {
 			return nil, err

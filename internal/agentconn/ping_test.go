@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -28,6 +29,10 @@ const (
 // serveRaw starts a server with TLS that runs every request which it reads, whatever it responds. respond gets the number of the connection, from 0 on.
 // After an empty response, or one that says so, the connection is closed. methods returns the methods of all requests so far.
 func serveRaw(t *testing.T, respond func(conn int, method string) string) (client *nomad.Client, methods func() string) {
+	return serveRawWith(t, "https", respond)
+}
+
+func serveRawWith(t *testing.T, scheme string, respond func(conn int, method string) string) (client *nomad.Client, methods func() string) {
 	pki := testkit.NewPKI(t)
 	listener, err := memnet.Listen("tcp", address)
 	require.NoError(t, err)
@@ -62,10 +67,13 @@ func serveRaw(t *testing.T, respond func(conn int, method string) string) (clien
 			if err != nil {
 				return
 			}
-			go handle(n, tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pki.Pair}}))
+			if scheme == "https" {
+				conn = tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pki.Pair}})
+			}
+			go handle(n, conn)
 		}
 	}()
-	client = connect(t, nomad.WithAddress("https://"+address), nomad.WithTLSConfig(&tls.Config{RootCAs: pki.Pool, ServerName: "server.global.nomad"}))
+	client = connect(t, nomad.WithAddress(scheme+"://"+address), nomad.WithTLSConfig(&tls.Config{RootCAs: pki.Pool, ServerName: "server.global.nomad"}))
 	return client, func() string {
 		mu.Lock()
 		defer mu.Unlock()
@@ -91,12 +99,46 @@ func TestChangeAtFullAgent(t *testing.T) {
 			assert.NoError(t, dispatch(t.Context(), client, io.MultiReader(strings.NewReader("a body that can be read once"))))
 			assert.Equal(t, "OPTIONS OPTIONS OPTIONS PUT", methods())
 		})
-		inBubble(t, "all connections are refused "+name+": the change is never sent", func(t *testing.T) {
-			client, methods := serveRaw(t, func(int, string) string { return refusal })
-			_, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
-			assert.ErrorIs(t, err, nomad.ErrUnavailable)
-			assert.NotContains(t, err.Error(), "unknown")
-			assert.NotContains(t, methods(), "POST")
+	}
+	inBubble(t, "all connections are refused: the change is never sent", func(t *testing.T) {
+		client, methods := serveRaw(t, func(int, string) string { return tooMany })
+		_, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.NotContains(t, err.Error(), "unknown")
+		assert.NotContains(t, methods(), "POST")
+	})
+	inBubble(t, "all connections are closed without a word: the change is sent once, and its outcome is unknown", func(t *testing.T) {
+		client, methods := serveRaw(t, func(int, string) string { return "" })
+		assert.ErrorIs(t, dispatch(t.Context(), client, nil), nomad.ErrOutcomeUnknown)
+		assert.Equal(t, "OPTIONS OPTIONS OPTIONS PUT", methods())
+	})
+	inBubble(t, "a proxy drops each ping: the change succeeds", func(t *testing.T) {
+		client, _ := serveRaw(t, func(_ int, method string) string {
+			if method == http.MethodOptions {
+				return ""
+			}
+			return done
+		})
+		assert.NoError(t, dispatch(t.Context(), client, nil))
+	})
+}
+
+// TestChangeWithoutTLS has a refusal on a connection without TLS, which gets no ping. The agent's own refusal proves that nothing was done. One that a proxy
+// has passed on does not, because the proxy may use TLS.
+func TestChangeWithoutTLS(t *testing.T) {
+	passedOn := strings.Replace(tooMany, "Content-Type", "content-type", 1)
+	for refusal, want := range map[string]string{tooMany: "PUT PUT", passedOn: "PUT"} {
+		inBubble(t, want, func(t *testing.T) {
+			client, methods := serveRawWith(t, "http", func(conn int, _ string) string {
+				if conn == 0 {
+					return refusal
+				}
+				return done
+			})
+			err := dispatch(t.Context(), client, nil)
+			assert.Equal(t, refusal == passedOn, errors.Is(err, nomad.ErrOutcomeUnknown), err)
+			assert.Equal(t, refusal == tooMany, err == nil)
+			assert.Equal(t, want, methods())
 		})
 	}
 }

@@ -10,8 +10,8 @@
 //   - The last connection is closed only when another one has replaced it, or when it has been idle for 8 s. It is replaced so that a host name
 //     with another address, or another certificate, takes effect.
 //   - While the agent is full, requests wait. One new connection is made at a time, and used only if the agent does not refuse it.
-//   - A request that changes something is sent only on a connection on which the agent has already responded, if need be to a ping. With TLS,
-//     an agent can run the request that arrives on a connection which it refuses.
+//   - With TLS, an agent can run the request that arrives on a connection which it refuses. So a request that changes something is then sent only on
+//     a connection on which the agent has already responded, if need be to a ping.
 package agentconn
 
 import (
@@ -88,7 +88,7 @@ type agentKey struct{ scheme, host, name string }
 func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 	a, req, began := p.agent(original), original, time.Now()
 	get := a.get
-	if IsChange(req.Method) {
+	if IsChange(req.Method) && a.scheme == "https" {
 		get = a.getAccepted
 	}
 	for {
@@ -111,7 +111,8 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 		if lost == nil { // the request or the response is wrong
 			return nil, &requestError{error: err}
 		}
-		if *lost == ErrFull && IsChange(req.Method) && c.socket.sent.Load() {
+		mayHaveRun := IsChange(req.Method) && c.socket.sent.Load() && !c.isUnserved.Load()
+		if *lost == ErrFull && mayHaveRun {
 			return nil, &requestError{error: ErrRefusedLate}
 		}
 		isUnread := *lost == ErrFull || IsLost(*lost) && !c.socket.sent.Load()

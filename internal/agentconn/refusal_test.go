@@ -266,8 +266,6 @@ func TestEndlessUpload(t *testing.T) {
 		defer listener.Close()
 		go func() {
 			if conn, err := listener.Accept(); err == nil {
-				conn.Read(make([]byte, 1024)) // the ping
-				io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 				io.ReadFull(conn, make([]byte, 1<<20))
 				conn.Close()
 			}

@@ -80,7 +80,7 @@ func Main(name string) {
 
 // Run runs nomadops, or the subcommand with a former name, and returns the exit code.
 func Run(ctx context.Context, name string, args []string, stdout, stderr io.Writer) int {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(nomad.FailFast(ctx)) // an operator wants to know how things are now
 	defer cancel()
 	out, log := &output{Writer: stdout, end: cancel}, &output{Writer: stderr, end: cancel}
 	_, exitCodes := section("exit codes")

@@ -1,0 +1,80 @@
+package nomad_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+)
+
+// TestMemoryOfResponses sends documents below the limit whose values take much more memory than their JSON: as many as fit, and fewer, down to those that are
+// accepted. A call allocates at most ten times the limit, garbage included.
+func TestMemoryOfResponses(t *testing.T) {
+	const limit = 1 << 20
+	members := func(ctx context.Context, c *nomad.Client) error { _, err := c.Agent.Members(ctx); return err }
+	self := func(ctx context.Context, c *nomad.Client) error { _, err := c.Agent.Self(ctx); return err }
+	host := func(ctx context.Context, c *nomad.Client) error {
+		_, err := c.Agent.Host(ctx, nomad.Target{})
+		return err
+	}
+	peers := func(ctx context.Context, c *nomad.Client) error { _, err := c.Status.Peers(ctx); return err }
+	keys := func(ctx context.Context, c *nomad.Client) error { _, err := c.Agent.ListKeys(ctx); return err }
+	schedulers := func(ctx context.Context, c *nomad.Client) error { _, err := c.Agent.Schedulers(ctx); return err }
+	for _, row := range []struct {
+		call            func(context.Context, *nomad.Client) error
+		document, entry string // * stands for the entries, and # for a name that differs
+	}{
+		{members, `{"Members":[*]}`, `{}`},
+		{members, `{"Members":[*]}`, `null`},
+		{members, `{"Members":[*]}`, `{"Name":"a","Tags":{"a":""}}`},
+		{members, `{"Members":[{"Name":"a","Tags":{*}}]}`, `"#":""`},
+		{members, `{"Members":[],"x":"*"}`, `\"Tags\"`},
+		{self, `{"member":{},"stats":{},"config":{"Consuls":[*]}}`, `{}`},
+		{self, `{"member":{},"stats":{},"config":{"Client":{"Meta":{*}}}}`, `"#":""`},
+		{self, `{"member":{},"stats":{},"config":{"Region":1,"Client":{"Meta":{*}}}}`, `"#":""`},
+		{self, `{"member":{},"config":{},"stats":{*}}`, `"#":{}`},
+		{host, `{"Network":[*]}`, `{"a":""}`},
+		{host, `{"Environment":{*}}`, `"#":"a"`},
+		{peers, `[*]`, `"a"`},
+		{keys, `{"NumNodes":1,"Keys":{*}}`, `"#":1`},
+		{schedulers, `{"server_id":"a","schedulers":[*]}`, `{}`},
+	} {
+		for _, count := range []int{limit, 32_700, 28_700, 4000, 2000} {
+			var entries strings.Builder
+			for i := 0; i < count && entries.Len() < limit-200; i++ {
+				entries.WriteString(strings.ReplaceAll(row.entry, "#", strconv.FormatInt(int64(i), 36)) + ",")
+			}
+			document := strings.Replace(row.document, "*", strings.TrimSuffix(entries.String(), ","), 1)
+			client := clientOf(t, nomad.WithMaxResponseSize(limit), playing(200, document))
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			err := row.call(t.Context(), client)
+			runtime.ReadMemStats(&after)
+			assert.LessOrEqual(t, float64(after.TotalAlloc-before.TotalAlloc)/limit, 10.0, "%d of %s in %s: %v", count, row.entry, row.document, err)
+		}
+	}
+}
+
+// TestTooManyValues has the clear error, and a large pool that is still accepted.
+func TestTooManyValues(t *testing.T) {
+	list := func(entry string, count int) nomad.Option {
+		document := `{"Members":[` + strings.Repeat(entry+",", count-1) + entry + `]}`
+		return testkit.WithResponses(func(*http.Request) (int, http.Header, string) { return 200, nil, document })
+	}
+	_, err := clientOf(t, list("{}", 300_000)).Agent.Members(t.Context())
+	assert.ErrorIs(t, err, nomad.ErrInvalidResponse)
+	assert.ErrorContains(t, err, fmt.Sprintf("more than %d entries: WithMaxResponseSize", nomad.DefaultMaxResponseSize/256))
+
+	members, err := clientOf(t, list(`{"Name":"a.global","Tags":{"region":"global"}}`, 50_000)).Agent.Members(t.Context())
+	require.NoError(t, err)
+	assert.Len(t, members.Members, 50_000)
+}
