@@ -231,8 +231,8 @@ var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: hea
 // If the agent is unhealthy, the error is ErrUnhealthy, and the Health has the reasons. If the reason is that the region has no leader, the
 // error is also ErrNoLeader. The server waits 5 s for a leader before it responds.
 //
-// If the agent does not have a role, the error is ErrServerOnly or ErrClientOnly. Unlike other calls, Health does not wait for an agent
-// that is down.
+// If the agent does not have a role, the error is ErrServerOnly or ErrClientOnly. Health does not wait for an agent that is
+// down, as with FailFast.
 //
 // It requires no ACL token.
 //

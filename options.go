@@ -164,8 +164,9 @@ func WithAddress(addr string) Option {
 //
 // Methods about the agent itself, such as Self and Monitor, are about the agent in use.
 //
-// An agent of another region would register jobs in its own. If one is in the list by mistake, it is refused once an agent of the right
-// region has responded: the Client compares the servers that they name.
+// An agent of another region would register jobs in its own, so it is refused: the Client compares the servers that the agents name. If the
+// first address is down at the start, the name of the region decides, from TLS.ServerName or WithRegion. Without a name, it is an error if the
+// other agents contradict each other.
 func WithAddresses(addresses ...string) Option {
 	return func(s *settings) error { return named("WithAddresses", s.setAddresses(addresses...)) }
 }
@@ -179,8 +180,8 @@ func WithAddresses(addresses ...string) Option {
 // The Client sends its token to hosts that an agent names, so use https unless you trust the network. A discovered server gets the token, the
 // password and the headers of WithHeader only after it has shown that it belongs to the region.
 //
-// The list of servers is renewed every 10 s while there are requests. The given addresses are never forgotten: they are what is left if all
-// servers are replaced while the program sends no request.
+// The list of servers is renewed every 10 s while there are requests. If a program can be idle while all servers are replaced, give it an address
+// that lasts, such as a DNS name or the local agent.
 func WithDiscovery(port int) Option {
 	return func(s *settings) error {
 		if port < 0 || port > math.MaxUint16 {
@@ -351,6 +352,9 @@ func WithTokenFile(path string) Option {
 // It is for requests with a Target, and for requests of Status, Client.Do and HTTPClient that do not name a region themselves, in the query
 // or in the job that they send. All other methods of Agent are about the agent itself.
 //
+// When Nomad registers or plans a job, it takes the region "global" for the agent's own. To register a job in a region of that name, use the
+// address of one of its agents.
+//
 // If the agent does not know the region, the error is ErrNotFound. Agents cannot send the log of a node in another region, which is
 // ErrUnsupported.
 func WithRegion(region string) Option {
@@ -359,6 +363,9 @@ func WithRegion(region string) Option {
 
 // WithNamespace sets the namespace for requests of Client.Do and HTTPClient that do not name one themselves, in the query or in the job that
 // they send. The default is the namespace "default".
+//
+// The namespace "default" in a job does not count, because the official client's Job.Canonicalize fills it in. To register a job there, name
+// the namespace in the query, or in the official client's WriteOptions.
 func WithNamespace(namespace string) Option {
 	return func(s *settings) error { s.namespace = strings.TrimSpace(namespace); return nil }
 }
@@ -485,6 +492,8 @@ func WithMaxConns(n int) Option {
 
 // WithMaxResponseSize limits the size of a response in bytes. The default is DefaultMaxResponseSize for Members and Client.Do, and 1 MiB for
 // all other methods. Logs, profiles and responses to HTTPClient have no limit, because they are read while they arrive.
+//
+// A typed method takes at most ten times the limit in memory. It refuses a response that has too many values for that with ErrInvalidResponse.
 func WithMaxResponseSize(bytes int64) Option {
 	return func(s *settings) error {
 		if bytes < 1 {
@@ -503,12 +512,11 @@ func WithCompression(enabled bool) Option {
 
 // WithRetries sets how often a request is sent again after a temporary failure (ErrUnavailable). The default is DefaultRetries.
 //
-// Once an agent has responded to the Client, requests also wait for the cluster during an outage, such as an election: for up to 4 s for each
-// retry, which is 16 s by default. Changes that begin in that time are held back. When an outage lasts longer, calls fail at their first error
-// until the cluster is back. With 0, no request waits or is retried.
+// While the region's leader cannot be reached, as during an election, each retry also waits for it: for up to 2 s, 4 s, and then 8 s each, which is
+// about 20 s by default. New changes are held back as long. Calls with a context from FailFast do not wait. With 0, no request waits or is retried.
 //
-// A request that is not idempotent is sent again only if the agent cannot have acted on it, or if it dispatches a job with an
-// idempotency_token. With WithAddresses, a request has failed when the other agents have failed too.
+// A change that is not idempotent is sent again only if the agent cannot have acted on it, or if it dispatches a job with an idempotency_token. With
+// WithAddresses, a request has failed when the other agents have failed too. After 100 retries that have failed, there is only one each second.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {

@@ -138,7 +138,7 @@ var numbers = []struct{ text, dir, constant string }{
 	{"the message in an error | %s |", "..", "maxMessage"},
 	{"longer ones are split | %s |", "..", "maxLine"},
 	{"retries of a request | %s |", "..", "DefaultRetries"},
-	{"if the last check is older than %s", "..", "trusted"},
+	{"its leader and its servers: every %s", "..", "trusted"},
 	{"An agent accepts %s connections", "../nomadtest", "DefaultMaxConns"},
 	{"makes up to %s connections", "../internal/agentconn", "baseConns"},
 	{"if the agent takes over %s to respond", "../internal/agentconn", "farLatency"},
