@@ -59,7 +59,7 @@ func (a *Agent) configure(n int) error {
 	c := a.cluster
 	others := func(port int) (addresses []string) {
 		for i := range max(n, 3) {
-			addresses = append(addresses, fmt.Sprint(c.ip(i+1), ":", port))
+			addresses = append(addresses, fmt.Sprint(c.IP(i+1), ":", port))
 		}
 		return addresses
 	}

@@ -104,7 +104,7 @@ func (c *Cluster) add(role nomad.Role) (*Agent, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := len(c.agents) + 1
-	a := &Agent{Name: fmt.Sprint(role, "-", n), IP: c.ip(n), role: role, cluster: c}
+	a := &Agent{Name: fmt.Sprint(role, "-", n), IP: c.IP(n), role: role, cluster: c}
 	if err := a.configure(n); err != nil {
 		return nil, err
 	}
@@ -112,7 +112,8 @@ func (c *Cluster) add(role nomad.Role) (*Agent, error) {
 	return a, a.Start()
 }
 
-func (c *Cluster) ip(n int) string { return fmt.Sprint(c.network, ".", n) }
+// IP returns the address with number n, from 1 to 254, in the cluster's network. Agents get theirs in the order in which they are added.
+func (c *Cluster) IP(n int) string { return fmt.Sprint(c.network, ".", n) }
 
 func (c *Cluster) all() []*Agent {
 	c.mu.Lock()
