@@ -211,7 +211,7 @@ func (a *agents) checkWhile(waiting context.Context, r *request, current *report
 
 // askLeader sends a request for the leader that only the leader answers. Servers go on naming one for a second or two after it has died.
 func (a *agents) askLeader(r *request) error {
-	ctx, cancel := withProbeLimit(a.transport.open)
+	ctx, cancel := withLimit(a.transport.open, probeLimit)
 	defer cancel()
 	ask := func(ctx context.Context, r *request) (*http.Response, error) {
 		return a.ask(ctx, r, a.transport.attempt)
@@ -239,19 +239,23 @@ func (a *agents) choose(s *settings) *report {
 		if ctx.Err() != nil {
 			return nil
 		}
-		own = a.probe(ctx, s, old.agent)
+		own = a.probe(ctx, s, old.agent, probeLimit)
 		best = own
 		for _, agent := range a.urls() {
 			if agent == old.agent || best.rank == seesLeader {
 				continue
 			}
-			if other := a.probe(ctx, s, agent); other.rank > best.rank {
+			if other := a.probe(ctx, s, agent, probeLimit); other.rank > best.rank {
 				best = other
 			}
 		}
 		if best == own {
 			break
 		}
+	}
+	if !best.isAdmitted && errors.Is(best.err, context.DeadlineExceeded) { // no agent is better, so this one may take longer to show that it belongs
+		own = a.probe(ctx, s, old.agent, 5*probeLimit)
+		best = own
 	}
 	if best != own || own.leader != "" && own.leader != old.leader {
 		a.change(old, best)
@@ -265,13 +269,13 @@ func (a *agents) choose(s *settings) *report {
 // probeShared probes an agent for all requests that want to fail over to it. If it can be used, that holds for a second.
 func (a *agents) probeShared(ctx context.Context, s *settings, agent *url.URL) (*report, bool) {
 	isFresh := func(found *report, age time.Duration) bool { return found.rank == seesLeader && age < time.Second }
-	return a.others.get(agent.String()).get(ctx, isFresh, func() *report { return a.probe(a.transport.open, s, agent) })
+	return a.others.get(agent.String()).get(ctx, isFresh, func() *report { return a.probe(a.transport.open, s, agent, probeLimit) })
 }
 
 // probe finds out whether an agent may get requests, and then how useful it is.
-func (a *agents) probe(ctx context.Context, s *settings, agent *url.URL) *report {
+func (a *agents) probe(ctx context.Context, s *settings, agent *url.URL, limit time.Duration) *report {
 	isInUse := agent == a.inUse.Load().agent
-	said := a.hear(ctx, s, agent)
+	said := a.hear(ctx, s, agent, limit)
 	if err := a.admit(ctx, s, said, isInUse); err != nil {
 		return &report{agent: agent, err: err}
 	}

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -59,8 +58,7 @@ func addressOf(c *caller) string {
 
 // do sends a request and decodes its response into out. It has one time limit for all of that.
 func (c *caller) do(ctx context.Context, r *request, out any) (*http.Response, error) {
-	limit := c.timeout + r.wait
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, &cause{context.DeadlineExceeded, limit})
+	ctx, cancel := withLimit(ctx, c.timeout+r.wait)
 	defer cancel()
 	defer r.upload.end()
 	r.setDeadline(ctx)
@@ -91,9 +89,6 @@ func (c *caller) do(ctx context.Context, r *request, out any) (*http.Response, e
 	}
 	return res, nil
 }
-
-// buffers are for the bodies of responses. Nothing that is decoded refers to them.
-var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
 // get sends a request and returns its response as a T.
 func get[T any](ctx context.Context, c *caller, r *request) (*T, error) {
@@ -280,9 +275,12 @@ func (s *stream) error(err error) error {
 	return s.request.error(err)
 }
 
+// closed is why a stream has ended that was closed.
+var closed = &cause{err: ErrClosed}
+
 // Close ends the stream and its connection. It can be called from another goroutine, and again.
 func (s *stream) Close() error {
-	s.cancel(&cause{err: ErrClosed}) // first, so that a Read in progress fails with it
+	s.cancel(closed) // first, so that a Read in progress fails with it
 	s.arrived()
 	if s.start != nil {
 		s.start.Stop()

@@ -200,9 +200,7 @@ func (req *Request) newRequest(s *settings, out any) (*request, error) {
 	if method != http.MethodGet {
 		r.endpoint.decode = decodeChange
 	}
-	if path == autopilotPath {
-		r.endpoint.unhealthy = http.StatusTooManyRequests
-	}
+	r.endpoint.unhealthy = unhealthyStatus(path)
 	for name, values := range req.Header {
 		name = http.CanonicalHeaderKey(strings.TrimSpace(name))
 		var trimmed []string

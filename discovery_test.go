@@ -204,6 +204,21 @@ func TestDiscoveryOfStranger(t *testing.T) {
 	}
 }
 
+// TestDiscoveryOfSlowServers has servers that take two seconds for everything. They can still show that they belong to the region.
+func TestDiscoveryOfSlowServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := hostsOf(cluster).client(t, nomad.WithRetries(0))
+		nameOf(t, client)
+		for _, agent := range cluster.Agents() {
+			agent.Inject(nomadtest.Delay(2 * time.Second))
+		}
+		time.Sleep(time.Minute)
+		assert.Equal(t, "server-1", nameOf(t, client))
+		time.Sleep(time.Minute) // until the last check has ended
+	})
+}
+
 // TestDiscoveryOfPort has a first address with another port than the servers, as that of a load balancer.
 func TestDiscoveryOfPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

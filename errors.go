@@ -254,6 +254,11 @@ func (c *cause) Is(target error) bool {
 	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errLeft)
 }
 
+// withLimit returns a context that ends after a limit of this package.
+func withLimit(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, limit, &cause{context.DeadlineExceeded, limit})
+}
+
 // causeOf returns why a context has ended, or nil if it has not.
 func causeOf(ctx context.Context) error {
 	err, why := ctx.Err(), context.Cause(ctx)

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 // lentTransport sends the requests of other code in the same way as the requests of the Client.
@@ -45,10 +47,15 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 	}
 	r.tellOutcome(res, err)
 	res.Request = original // a failure is a response, as the other code expects
-	s.body = res.Body
-	if res.StatusCode != http.StatusSwitchingProtocols {
-		res.Body = &lentBody{stream: s}
+	if res.StatusCode == http.StatusSwitchingProtocols {
+		return res, nil
 	}
+	if _, isHeld := hold(res); isHeld {
+		s.Close()
+		return res, nil
+	}
+	s.body = res.Body
+	res.Body = &lentBody{stream: s}
 	return res, nil
 }
 
@@ -130,7 +137,7 @@ func (c *caller) attemptEvents(ctx context.Context, r *request) (*http.Response,
 // is of the given kind.
 func (c *caller) whyNoEvents(ctx context.Context, r *request, kind error) error {
 	if r.targetRegion() != "" || c.agents.areNomad.Load() {
-		limited, cancel := context.WithTimeoutCause(ctx, 2*leaderWait, &cause{context.DeadlineExceeded, 2 * leaderWait})
+		limited, cancel := withLimit(ctx, 2*leaderWait)
 		defer cancel()
 		question := r.question(leaderPath, stale)
 		question.agent = r.agent
@@ -166,20 +173,22 @@ func (t *lentTransport) CloseIdleConnections() { t.caller.transport.CloseIdleCon
 
 // newLentRequest makes a request of one from other code, and reports whether it is for an agent of the Client.
 func (c *caller) newLentRequest(original *http.Request) (r *request, isForAgent bool) {
-	r = c.newRequest(&endpoint{name: "HTTPClient", method: cmp.Or(original.Method, http.MethodGet)}, nil)
-	*r.template = *original // which must stay as it is
-	r.isLent, r.query = true, original.URL.Query()
-	r.idempotent = r.endpoint.method == http.MethodGet || r.endpoint.method == http.MethodHead
+	agent, path := c.agentOf(original)
+	r = &request{
+		settings: c.settings, endpoint: lentEndpoint(original.Method, path), template: original, isLent: true,
+		path: path, namespace: c.namespace, region: c.region, idempotent: !agentconn.IsChange(original.Method),
+	}
+	if original.URL.RawQuery != "" {
+		r.query = original.URL.Query()
+	}
 	switch {
 	case original.Body == nil, original.Body == http.NoBody:
-		r.template.GetBody = nil
 	case original.GetBody == nil:
 		r.upload = &upload{body: original.Body}
 	default:
+		r.getBody = original.GetBody
 		original.Body.Close() // each attempt has its own
 	}
-	agent, path := c.agentOf(original)
-	r.path = path
 	if agent != c.addresses[0] { // which stands for the agent in use
 		r.named = agent
 	}
@@ -188,10 +197,19 @@ func (c *caller) newLentRequest(original *http.Request) (r *request, isForAgent 
 	if path != eventsPath { // there, the index is where it begins
 		r.setBlocking()
 	}
-	if path == autopilotPath {
-		r.endpoint.unhealthy = http.StatusTooManyRequests
-	}
 	return r, agent != nil
+}
+
+// lentRead is the endpoint of most requests of other code.
+var lentRead = &endpoint{name: "HTTPClient", method: http.MethodGet}
+
+// lentEndpoint returns the endpoint of a request of other code.
+func lentEndpoint(method, path string) *endpoint {
+	method = cmp.Or(method, http.MethodGet)
+	if method == http.MethodGet && unhealthyStatus(path) == 0 {
+		return lentRead
+	}
+	return &endpoint{name: lentRead.name, method: method, unhealthy: unhealthyStatus(path)}
 }
 
 // agentOf returns the agent that a request is for, and the path below its address; or nil if it is for another host. A proxy forwards

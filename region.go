@@ -75,8 +75,8 @@ func (g *region) isDiscovered(agent *url.URL) bool {
 }
 
 // hear asks an agent for the leader and the servers of its region.
-func (g *region) hear(ctx context.Context, s *settings, agent *url.URL) statement {
-	ctx, cancel := withProbeLimit(ctx)
+func (g *region) hear(ctx context.Context, s *settings, agent *url.URL, limit time.Duration) statement {
+	ctx, cancel := withLimit(ctx, limit)
 	defer cancel()
 	said := statement{agent: agent}
 	said.leaderErr = g.query(ctx, s, agent, leaderPath, "", &said.leader)
@@ -87,10 +87,8 @@ func (g *region) hear(ctx context.Context, s *settings, agent *url.URL) statemen
 	return said
 }
 
-// withProbeLimit gives an agent a second to respond.
-func withProbeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, time.Second, &cause{context.DeadlineExceeded, time.Second})
-}
+// probeLimit is how long an agent has to answer a question that takes it a millisecond.
+const probeLimit = time.Second
 
 // query asks an agent what it knows by itself about a region, by default its own. That requires no token and no leader.
 func (g *region) query(ctx context.Context, s *settings, agent *url.URL, path, region string, out any) error {
@@ -166,7 +164,7 @@ func (g *region) admitAtStart(ctx context.Context, s *settings, said statement) 
 		if agent == said.agent || len(said.servers) == 0 {
 			continue
 		}
-		other := g.hear(ctx, s, agent)
+		other := g.hear(ctx, s, agent, probeLimit)
 		switch {
 		case overlap(other.servers, said.servers):
 			agreeing++
@@ -182,7 +180,7 @@ func (g *region) admitAtStart(ctx context.Context, s *settings, said statement) 
 
 // isInNamedRegion reports whether an agent names the same leader for its own region as for the one that the options name.
 func (g *region) isInNamedRegion(ctx context.Context, s *settings, said statement) bool {
-	ctx, cancel := withProbeLimit(ctx)
+	ctx, cancel := withLimit(ctx, probeLimit)
 	defer cancel()
 	var leader string
 	return g.query(ctx, s, said.agent, leaderPath, g.name, &leader) == nil && leader == said.leader

@@ -45,9 +45,17 @@ const (
 	peersPath     = "/v1/status/peers"
 	regionsPath   = "/v1/regions"
 	healthPath    = "/v1/agent/health"
-	autopilotPath = "/v1/operator/autopilot/health" // it has the status 429 if a server is unhealthy
+	autopilotPath = "/v1/operator/autopilot/health"
 	eventsPath    = "/v1/event/stream"
 )
+
+// unhealthyStatus returns the status with which an endpoint that has no typed method sends its document if something is unhealthy, or 0.
+func unhealthyStatus(path string) int {
+	if path == autopilotPath {
+		return http.StatusTooManyRequests
+	}
+	return 0
+}
 
 // stale is the query with which a server answers by itself, also without a leader.
 var stale = url.Values{"stale": {"true"}}
@@ -63,9 +71,10 @@ type request struct {
 
 	path       string // escaped, below the address of an agent
 	query      url.Values
-	namespace  string  // that the request is for, unless its query has one
-	region     string  // that the request is for, unless its query has one; empty for the agent's own
-	upload     *upload // the body, if it can be read only once
+	namespace  string                        // that the request is for, unless its query has one
+	region     string                        // that the request is for, unless its query has one; empty for the agent's own
+	upload     *upload                       // the body, if it can be read only once
+	getBody    func() (io.ReadCloser, error) // returns the body, if it can be sent again
 	idempotent bool
 	wait       time.Duration // how long it may take beyond the time limit
 	isBlocking bool          // it spends that time waiting for a change
@@ -166,8 +175,11 @@ var aboutContent = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|
 // setBody sets a body that can be sent again.
 func (r *request) setBody(text []byte) {
 	r.upload = nil
+	if r.isLent { // the request of other code must stay as it is
+		r.template = new(*r.template)
+	}
 	r.template.ContentLength = int64(len(text))
-	r.template.GetBody = func() (io.ReadCloser, error) {
+	r.getBody = func() (io.ReadCloser, error) {
 		if len(text) == 0 {
 			return http.NoBody, nil
 		}
@@ -180,8 +192,8 @@ func (r *request) newBody() (io.ReadCloser, error) {
 	switch {
 	case r.upload != nil:
 		return r.upload, nil
-	case r.template.GetBody != nil:
-		return r.template.GetBody()
+	case r.getBody != nil:
+		return r.getBody()
 	}
 	return nil, nil
 }
@@ -267,8 +279,11 @@ func (r *request) next(ctx context.Context) (*http.Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	req := r.template.Clone(agentconn.WithName(ctx, r.settings.serverName))
-	req.Body = body
+	if r.settings.serverName != "" {
+		ctx = agentconn.WithName(ctx, r.settings.serverName)
+	}
+	req := r.template.Clone(ctx)
+	req.Body, req.GetBody = body, r.getBody
 	if req.Header == nil {
 		req.Header = http.Header{}
 	}

@@ -80,12 +80,6 @@ func unzip(res *http.Response) error {
 	return nil
 }
 
-// body is read from one place and closed at another.
-type body struct {
-	io.Reader
-	io.Closer
-}
-
 // failureOf returns what a response means that reports a failure. The response can still be read. The health of an agent is none.
 func (r *request) failureOf(ctx context.Context, res *http.Response) error {
 	var raw, text bytes.Buffer

@@ -96,25 +96,22 @@ const (
 	notFound  // a message with the status 404, which the agent makes of a result that is null
 )
 
-// maxBlank is the size in bytes above which a document has more than values of zero.
-const maxBlank = 1 << 10
-
 // contentOf looks at the body of a response. The body can still be read, and if it is small, its connection is free for the next request.
 func contentOf(res *http.Response) content {
-	switch {
-	case res.ContentLength < 0:
-		return isUnread
-	case res.ContentLength > maxBlank:
+	if res.ContentLength > maxHeld {
 		return hasValues
 	}
-	raw := make([]byte, res.ContentLength)
-	n, err := io.ReadFull(res.Body, raw)
-	res.Body = body{io.MultiReader(bytes.NewReader(raw[:n]), res.Body), res.Body}
-	plain := &http.Response{Header: res.Header, Body: io.NopCloser(bytes.NewReader(raw))}
-	if err != nil || unzip(plain) != nil {
+	text, isHeld := hold(res)
+	if !isHeld {
 		return isUnread
 	}
-	text, _ := io.ReadAll(io.LimitReader(plain.Body, maxBlank))
+	if res.Header.Get("Content-Encoding") == "gzip" {
+		plain := &http.Response{Header: res.Header, Body: io.NopCloser(bytes.NewReader(text))}
+		if unzip(plain) != nil {
+			return isUnread
+		}
+		text, _ = io.ReadAll(io.LimitReader(plain.Body, maxHeld))
+	}
 	if res.StatusCode == http.StatusNotFound {
 		return notFound
 	}
@@ -138,7 +135,9 @@ func contentOf(res *http.Response) content {
 
 // hasOnlyZeros reports whether a document is what agents make of a struct that nobody has filled in.
 func hasOnlyZeros(document jsontext.Value) bool {
-	if document.Kind() != '{' {
+	_, firstText, hasText := bytes.Cut(document, []byte(`":"`))
+	startsWithValue := hasText && len(firstText) > 0 && firstText[0] != '"' && firstText[0] != '0' // which spares most documents the decoder
+	if document.Kind() != '{' || startsWithValue {
 		return false
 	}
 	decoder := jsontext.NewDecoder(bytes.NewBuffer(document))
