@@ -36,6 +36,17 @@ const (
 	LevelError LogLevel = "error"
 )
 
+// logLevels has the levels from the most verbose, and last the value of the setting log_level with which an agent logs nothing.
+var logLevels = []LogLevel{LevelTrace, LevelDebug, LevelInfo, LevelWarn, LevelError, "off"}
+
+// Includes reports whether a log of this level has the entries of another level. LevelInfo includes itself, LevelWarn and LevelError.
+//
+// The result is false if either of them is not a level in lower case: see [ParseLogLevel].
+func (l LogLevel) Includes(other LogLevel) bool {
+	lowest := slices.Index(logLevels, l)
+	return lowest >= 0 && slices.Contains(logLevels[lowest:], other)
+}
+
 // MonitorOptions selects the log that [Agent.Monitor] streams.
 type MonitorOptions struct {
 	Level    LogLevel // lowest level, in upper or lower case; default LevelInfo
@@ -82,10 +93,10 @@ func (a *Agent) Monitor(ctx context.Context, opts MonitorOptions) (*LogStream, e
 // ParseLogLevel returns the level that a value of Nomad's setting log_level stands for. Upper and lower case are the same.
 func ParseLogLevel(name string) (LogLevel, error) {
 	level := LogLevel(strings.ToLower(strings.TrimSpace(name)))
-	switch level {
-	case LevelTrace, LevelDebug, LevelInfo, LevelWarn, LevelError, "off":
+	switch {
+	case slices.Contains(logLevels, level):
 		return level, nil
-	case "warning":
+	case level == "warning":
 		return LevelWarn, nil
 	}
 	return "", invalidArgument("ParseLogLevel", "%q: want trace, debug, info, warn or error", name)

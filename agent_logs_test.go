@@ -97,3 +97,12 @@ func TestLogOfARegionThatDoesNotKnowTheToken(t *testing.T) {
 		assert.ErrorIs(t, err, want)
 	}
 }
+
+func TestLogLevelIncludes(t *testing.T) {
+	assert.True(t, nomad.LevelInfo.Includes(nomad.LevelInfo))
+	assert.True(t, nomad.LevelTrace.Includes(nomad.LevelError))
+	assert.False(t, nomad.LevelWarn.Includes(nomad.LevelInfo))
+	assert.False(t, nomad.LogLevel("off").Includes(nomad.LevelError))
+	assert.False(t, nomad.LogLevel("").Includes(nomad.LevelError))
+	assert.False(t, nomad.LevelTrace.Includes("INFO"))
+}

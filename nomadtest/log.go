@@ -7,12 +7,15 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/nomad-go/nomad"
 )
 
 // maxHistory is the minimum number of log entries that an agent keeps.
 const maxHistory = 1000
 
-var levels = []string{"trace", "debug", "info", "warn", "error"}
+// isLevel reports whether agents accept a name as the level of a live log.
+func isLevel(name string) bool { return nomad.LevelTrace.Includes(nomad.LogLevel(name)) }
 
 // text formats an entry as a line of a text log.
 func (e entry) text() string {
@@ -52,7 +55,10 @@ func (a *machine) emit(level, module, message string, fields ...any) {
 		fields = append(fields[:n-1:n-1], "EXTRA_VALUE_AT_END", fields[n-1])
 	}
 	e := entry{time.Now().UTC(), level, module, message, fields}
-	if slices.Index(levels, level) >= slices.Index(levels, "info") { // log_level is INFO
+	if nomad.LevelInfo.Includes(nomad.LogLevel(level)) { // log_level is INFO
+		if len(a.history) == 0 && a.server { // By this entry readers know that the log of a server has no earlier part.
+			a.history = append(a.history, entry{e.at, "info", "nomad.raft", "initial configuration", []any{"index", 0, "servers", []string{}}})
+		}
 		if len(a.history) == 2*maxHistory {
 			a.history = slices.Clone(a.history[maxHistory:])
 		}
@@ -72,7 +78,7 @@ func (a *machine) emit(level, module, message string, fields ...any) {
 // level is trace, debug, info, warn or error; Log panics for any other. fields alternates names and values, as in
 // log/slog.
 func (a *machine) Log(level, module, message string, fields ...any) {
-	demand(slices.Contains(levels, level), "level %q: want one of %q", level, levels)
+	demand(isLevel(level) && level != "off", "level %q: want trace, debug, info, warn or error", level)
 	mu.Lock()
 	defer mu.Unlock()
 	a.emit(level, module, message, fields...)

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/nomad-go/nomad"
 )
 
 // heartbeat is the interval of heartbeats in a log stream.
@@ -67,11 +69,7 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	}
 	query := r.URL.Query()
 	level := cmp.Or(strings.ToLower(strings.TrimSpace(query.Get("log_level"))), "info")
-	least := slices.Index(levels, level)
-	switch {
-	case level == "off":
-		least = len(levels)
-	case least < 0:
+	if !isLevel(level) {
 		return refusef(400, "Unknown log level: %s", query.Get("log_level"))
 	}
 	asJSON, err := boolOf(query.Get("log_json"), "Unknown option for log json")
@@ -89,11 +87,11 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	return a.stream(out, r, target, least, asJSON)
+	return a.stream(out, r, target, nomad.LogLevel(level), asJSON)
 }
 
 // stream sends the target's new log entries.
-func (a *machine) stream(out frames, r *http.Request, target *machine, least int, asJSON bool) error {
+func (a *machine) stream(out frames, r *http.Request, target *machine, level nomad.LogLevel, asJSON bool) error {
 	mu.Lock()
 	listener, stop := target.subscribe()
 	mu.Unlock()
@@ -104,7 +102,7 @@ func (a *machine) stream(out frames, r *http.Request, target *machine, least int
 		}
 	}
 	return out.follow(r, listener, func(e entry) string {
-		if slices.Index(levels, e.level) < least {
+		if !level.Includes(nomad.LogLevel(e.level)) {
 			return ""
 		}
 		if asJSON {
@@ -180,7 +178,7 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	}
 	if passedOn {
 		// Servers forward this to another server as a request for monitor.
-		return a.stream(out, r, target, slices.Index(levels, "info"), false)
+		return a.stream(out, r, target, nomad.LevelInfo, false)
 	}
 	if !target.atLeast(1, 10, 4) {
 		return nil // it does not know the request, and the agent that forwarded it does not say so

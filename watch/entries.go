@@ -22,14 +22,15 @@ func (l *entries) add(e nomad.LogEntry, limit time.Duration) {
 	}
 }
 
-// take removes the entry with an index, and reports whether there is one.
-func (l *entries) take(i int) bool {
+// take removes the entry with an index and returns it, if there is one.
+func (l *entries) take(i int) (e nomad.LogEntry, isThere bool) {
 	if i < 0 {
-		return false
+		return e, false
 	}
+	e = (*l)[i]
 	copy((*l)[1:], (*l)[:i]) // It is one of the first, because the logs have nearly the same order.
 	*l = (*l)[1:]
-	return true
+	return e, true
 }
 
 // An agent gives an entry another time in each of its logs, first in the stored one.
@@ -66,6 +67,9 @@ func isSame(a, b nomad.LogEntry) bool {
 	if a.Level != b.Level || a.Module != b.Module {
 		return false
 	}
+	if strings.Contains(a.Message, "\n") != strings.Contains(b.Message, "\n") { // In text the rest is on the next lines.
+		return firstLine(a.Message) == firstLine(b.Message)
+	}
 	a.Fields, b.Fields = commonFields(a), commonFields(b)
 	if len(a.Fields) == 0 {
 		a, b = b, a
@@ -76,6 +80,21 @@ func isSame(a, b nomad.LogEntry) bool {
 	}
 	fields, isSame := strings.CutPrefix(b.Message, a.Message+":")
 	return isSame && hasFields(fields, a.Fields)
+}
+
+func firstLine(text string) string {
+	line, _, _ := strings.Cut(text, "\n")
+	return strings.TrimSuffix(line, "\r")
+}
+
+// hasLongField reports whether a field has several lines. A log in text has such a field, and those behind it, on the next lines.
+func hasLongField(fields map[string]any) bool {
+	for _, value := range fields {
+		if text, _ := value.(string); strings.Contains(text, "\n") {
+			return true
+		}
+	}
+	return false
 }
 
 // commonFields returns the fields that an entry has in each log, without those such as @caller.
@@ -93,11 +112,7 @@ func commonFields(e nomad.LogEntry) map[string]any {
 
 // hasFields reports whether a text such as ` path=/v1/jobs duration=1.5ms` has these fields.
 func hasFields(text string, fields map[string]any) bool {
-	isCut := false // A field with several lines, and those behind it, are on the next lines.
-	for _, value := range fields {
-		lines, _ := value.(string)
-		isCut = isCut || strings.Contains(lines, "\n")
-	}
+	isCut := hasLongField(fields)
 	for name, value := range fields {
 		_, inText, found := strings.Cut(text, " "+name+"=")
 		if !found && !isCut || found && !isValue(value, inText) {

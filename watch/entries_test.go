@@ -51,7 +51,9 @@ func TestFind(t *testing.T) {
 	assert.Equal(t, 1, l.findOnly(entry(70, "b")))
 	assert.Equal(t, -1, l.findOnly(entry(1000, "b")))
 	assert.Equal(t, 2, l.find(entry(40, "a"), timeUnit, timeDifference), "the live log has a later time")
-	assert.False(t, l.take(-1))
-	assert.True(t, l.take(1))
+	_, isThere := l.take(-1)
+	assert.False(t, isThere)
+	_, isThere = l.take(1)
+	assert.True(t, isThere)
 	assert.Equal(t, entries{entry(0, "a"), entry(100, "a")}, l)
 }

@@ -33,6 +33,15 @@ type LogEvent struct {
 	// which stored entries were requested, or zero if none were. It is zero for the kind Entry.
 	Since time.Time
 
+	// Begins is the time of the first entry of the stored log, for the kind Synced if that is later than Since. It is zero otherwise.
+	// Only Err says whether entries may be missing: a server that is new has no earlier ones.
+	Begins time.Time
+
+	// Resume is the place in the log, for every event of LogSince. A program that has dealt with the event stores it, and passes it to LogSince
+	// when it starts again. It is a time by the agent's clock. It is zero for Log, and if LogSince has no time to begin at and the log has
+	// not been open yet.
+	Resume time.Time
+
 	// Time is when the entry was received, the outage was noticed, or the log was open again.
 	Time time.Time
 }
@@ -54,7 +63,7 @@ func (e LogEvent) String() string {
 }
 
 // MarshalJSON encodes the event as an object with kind, time, entry, since, duration (of an outage that is over, such as
-// "1m30s") and error. What the kind does not have is absent.
+// "1m30s"), error and begins. What the kind does not have is absent.
 func (e LogEvent) MarshalJSON() ([]byte, error) {
 	var entry *nomad.LogEntry
 	if e.Kind == Entry {
@@ -62,8 +71,9 @@ func (e LogEvent) MarshalJSON() ([]byte, error) {
 	}
 	return show.JSON(struct {
 		header
-		Entry *nomad.LogEntry `json:"entry,omitzero"`
-	}{e.period().header(), entry})
+		Entry  *nomad.LogEntry `json:"entry,omitzero"`
+		Begins time.Time       `json:"begins,omitzero"`
+	}{e.period().header(), entry, e.Begins})
 }
 
 // retryPause is the time between two attempts of Log and UntilHealthy.

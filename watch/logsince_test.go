@@ -91,6 +91,9 @@ func TestLogSinceSaysWhatIsMissing(t *testing.T) {
 			fmt.Fprintf(w, `{"Data":%q}`, base64.StdEncoding.EncodeToString([]byte(lines)))
 		}
 	}
+	rotated := func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+		response{w, r}.send("2000-01-01T00:30:00.000Z [INFO]  nomad: first")
+	}
 	for name, test := range map[string]struct {
 		options []nomadtest.Option
 		fault   nomadtest.Fault
@@ -100,7 +103,8 @@ func TestLogSinceSaysWhatIsMissing(t *testing.T) {
 		entries int
 	}{
 		"old version":     {options: []nomadtest.Option{nomadtest.Version("1.9.0")}, since: time.Minute, want: "may be missing: .*requires Nomad 1.10.4"},
-		"log file is new": {options: []nomadtest.Option{nomadtest.LogFile()}, since: 3 * time.Hour, want: "^entries since 1999-12-31T22:00:00Z may be missing: the log file begins later$", entries: 2},
+		"server is new":   {options: []nomadtest.Option{nomadtest.LogFile()}, since: 3 * time.Hour, want: "^synced$", entries: 3},
+		"log file is new": {fault: rotated, since: 3 * time.Hour, want: "^entries since 1999-12-31T22:00:00Z may be missing: the log file begins later$", entries: 1},
 		"from now on":     {options: []nomadtest.Option{nomadtest.Version("1.9.0")}, want: "^synced$"},
 		"own service":     {fault: journal("Jan 02 15:04:05 host nomad[1]:     1999-12-31T00:00:00.000Z [INFO]  agent: older\nJan 02 15:04:05 host nomad[1]: panic: x\nJan 02 15:04:05 host nomad[1]: \tmain.go:1\n"), service: "nomad-server", since: time.Minute, want: "^synced$", entries: 2},
 		"other service":   {fault: journal(""), since: time.Minute, want: "the agent has no log file, or cannot read it, and .*No nomad log file defined"},

@@ -168,7 +168,7 @@ func TestLogSinceInTrouble(t *testing.T) {
 				log.send("-- Journal begins at Sat 2000-01-01 23:00:00 UTC, ends at Sun 2000-01-02 00:00:00 UTC. --",
 					"Jan 01 23:00:00 host nomad[1]:     "+inText(-hour, "info", "first"))
 			},
-			want: "first [the journal has no entry from the hour before that]",
+			want: "first [the journal begins later]",
 		},
 		"an entry is longer than 64 KiB": {
 			live: func(log response, _ int) {
@@ -184,6 +184,32 @@ func TestLogSinceInTrouble(t *testing.T) {
 				log.send(inText(-hour, "info", "old")+strings.Repeat("\x00", 100<<10)+inText(-second, "error", "first"), inText(0, "info", "second"))
 			},
 			want: "first second []",
+		},
+		"a message has several lines": {
+			live: func(log response, n int) {
+				if n == 1 {
+					log.send(inJSON(0, "error", "failed\n* a\n* b", "retry", "3s"))
+					log.beat(second)
+					return
+				}
+				log.beat(hour)
+			},
+			stored: func(log response) {
+				log.send(inText(-hour, "info", "old"), inText(0, "error", "failed"), "* a", "* b: retry=3s", "panic: missed")
+			},
+			want: "[] failed\n* a\n* b panic: missed []",
+		},
+		"the log file breaks off in an error of several lines": {
+			since: -minute,
+			live:  func(log response, _ int) { log.beat(hour) },
+			stored: func(log response) {
+				log.send(inText(-hour, "info", "old"), inText(-second, "error", "failed"), "  | a")
+				if time.Since(at(0)) < second {
+					panic(http.ErrAbortHandler)
+				}
+				log.send("  | b", inText(0, "info", "next"))
+			},
+			want: "failed   | a   | b next []",
 		},
 		"an error has several lines": {
 			live: func(log response, n int) {
