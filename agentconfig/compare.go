@@ -205,7 +205,7 @@ func (c *comparison) compareValues(nodes []node, path string) {
 		if !has[c.versions[i]] {
 			continue
 		}
-		g := slices.IndexFunc(groups, func(group []int) bool { return c.isSame(v, values[group[0]]) })
+		g := slices.IndexFunc(groups, func(group []int) bool { return c.isSame(path, v, values[group[0]]) })
 		if g < 0 {
 			g, groups = len(groups), append(groups, nil)
 		}
@@ -216,8 +216,13 @@ func (c *comparison) compareValues(nodes []node, path string) {
 	}
 }
 
-// isSame reports whether two values are the same, or cannot be compared because one is redacted.
-func (c *comparison) isSame(a, b reflect.Value) bool {
+// isSame reports whether two values of a setting mean the same, or cannot be compared because one is redacted.
+func (c *comparison) isSame(path string, a, b reflect.Value) bool {
+	meaningA, hasA := meaningOf(path, a)
+	meaningB, hasB := meaningOf(path, b)
+	if hasA && hasB && meaningA == meaningB {
+		return true
+	}
 	if !a.IsValid() || !b.IsValid() {
 		return a.IsValid() == b.IsValid()
 	}

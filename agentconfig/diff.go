@@ -19,6 +19,9 @@ func (d Difference) String() string { return fmt.Sprintf("%s: %q -> %q", show.Li
 
 // Diff returns the values that differ between two configurations, sorted by path. A nil Config is empty.
 //
+// Values that mean the same are no difference: the log levels info and INFO, the sizes 100GB and 100gb, a folder with and without a slash at the
+// end, a list in another order, and for common settings such as Server.RaftMultiplier the default and no value.
+//
 // A secret is "<redacted>", or empty if it is not set. A secret that was redacted, by the agent or in JSON, cannot be compared.
 //
 // The blocks of a list, such as Consuls, are compared with those of the same name, or by their position if they have no names. Lists of other

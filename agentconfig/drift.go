@@ -57,7 +57,8 @@ func (v DriftValue) MarshalJSON() ([]byte, error) {
 
 // Drifts returns the settings that differ between servers, sorted by path. configs has the configuration of each server by its name.
 //
-// It compares them as Diff does. A server whose version of Nomad does not have a setting is left out of that setting.
+// It compares them as Diff does. A server whose version of Nomad does not have a setting is left out of that setting. Servers that
+// name each other in retry_join or start_join do not differ by leaving out their own address.
 func Drifts(configs map[string]*Config) []Drift {
 	names := slices.Sorted(maps.Keys(configs))
 	list := make([]*Config, len(names))
@@ -66,6 +67,9 @@ func Drifts(configs map[string]*Config) []Drift {
 	}
 	drifts := []Drift{}
 	compare(list, func(path string, values []reflect.Value, groups [][]int) {
+		if joinEachOther(path, list, values) {
+			return
+		}
 		drift := Drift{Path: path}
 		for _, group := range groups {
 			value := DriftValue{Value: text(values[group[0]])}
