@@ -198,6 +198,8 @@ func TestNoSecretIsInABundle(t *testing.T) {
 		agent := cluster.Agent("server-1")
 		agent.Inject(nomadtest.Status(200, `{"AgentID":"x","HostData":{"OS":"Linux","Environment":{"SECRET":"`+planted+`"}}}`), nomadtest.On("host"))
 		agent.Inject(nomadtest.Status(500, "bad token "+nomadtest.ManagementToken), nomadtest.On("schedulers"))
+		agent.Inject(nomadtest.Status(200, `[{"Message":"failed to download \"http://deploy:`+planted+`@host/app\""}]`),
+			nomadtest.On("/v1/allocations", "/v1/evaluations", "/v1/deployments", "/v1/nodes", "/v1/jobs"))
 		time.AfterFunc(3*time.Second, func() {
 			agent.Log("error", "nomad", "cannot use "+nomadtest.ManagementToken+" or "+key, "secret_id", planted, "vault_token", planted+" with space")
 			agent.Log("error", "nomad", `body: {"SecretID":"`+planted+`", "password" : "`+planted+`\" more"}`)
@@ -269,4 +271,58 @@ func TestInterruptedBundle(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	assert.Equal(t, 2, Run(ctx, "nomadops", []string{"bundle", "-address", agent.URL(), "-o", filepath.Join(cmd.Dir, "x")}, io.Discard, io.Discard))
+}
+
+// TestBundleOfARotatedLog has all that the agent stores, and says where that begins.
+func TestBundleOfARotatedLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		file := base64.StdEncoding.EncodeToString([]byte("2000-01-01T00:00:00.000Z [INFO]  nomad: first\n"))
+		agent.Inject(nomadtest.Status(200, `{"Data":"`+file+`"}`), nomadtest.On("monitor/export"))
+		_, m, code := bundleOf(t, agent)
+		assert.Zero(t, code, m.Problems)
+		matches(t, strings.Join(partOf(t, m, "server/server-1.global/monitor_export.log").Notes, "\n"), `^its stored log begins at \S+, and earlier entries may have been removed$`)
+	})
+}
+
+// TestRefusedParts has a token that is no management token, and then one that may not read jobs.
+func TestRefusedParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		refuse := nomadtest.Status(403, "Permission denied")
+		agent.Inject(refuse, nomadtest.On("/v1/operator/raft/configuration"))
+		_, m, code := bundleOf(t, agent)
+		assert.Zero(t, code, m.Problems)
+		assert.Equal(t, "it requires a management token", partOf(t, m, "region/global/operator-raft.json").Skipped)
+		agent.Inject(refuse, nomadtest.On("/v1/allocations", "/v1/evaluations"))
+		_, m, code = bundleOf(t, agent)
+		assert.Equal(t, 1, code)
+		assert.Equal(t, map[string][]string{
+			"allocations.json, evaluations.json: Permission denied: it requires a valid ACL token with read-job in all namespaces": {"region global"},
+		}, m.Problems)
+	})
+}
+
+// TestBundleSaysWhyAtOnce is interrupted long before a server that hangs has run out of time.
+func TestBundleSaysWhyAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		cluster.Agent("server-2").Inject(nomadtest.Stall(), nomadtest.On("/v1/metrics"))
+		ctx, cancel := context.WithTimeout(t.Context(), 14*time.Second)
+		defer cancel()
+		var log buffer
+		Run(ctx, "nomadops", []string{"bundle", "-o", "-", "-duration", "1s", "-pprof-duration", "0", "-address", addresses(cluster)}, io.Discard, &log)
+		matches(t, log.String(), `^nomadops: server-3.global: it does not respond at its own address$`, `^nomadops: server-2.global: waiting for metrics.json$`)
+		assert.Equal(t, 1, strings.Count(log.String(), "does not respond"))
+	})
+}
+
+func TestDevStdout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		got := run(t, agent, "bundle", "-o", "/dev/stdout", "-duration", "0", "-pprof-duration", "0")
+		matches(t, got.log, `^-: `+strconv.Itoa(len(got.out))+` bytes from 1 agent$`)
+		assert.True(t, json.Valid([]byte(run(t, agent, "diff", "-write", "/dev/stdout").out)))
+	})
 }

@@ -196,3 +196,31 @@ func TestBaseline(t *testing.T) {
 	assert.Equal(t, 1, got.code)
 	matches(t, got.out, `^server-9.global  \(server\)  gone   in the pool$`, "the baseline does not have it$")
 }
+
+// TestServersThatAreAlike has servers with a zone and a token for Consul of their own. It is a difference only if one has none.
+func TestServersThatAreAlike(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := func(own, level string, others ...string) nomadtest.Option {
+			return nomadtest.Servers(1, nomadtest.Config("Server.RedundancyZone", own), nomadtest.Config("LogLevel", level),
+				nomadtest.Config("Consuls", []map[string]any{{"Name": "default", "Token": own}}), nomadtest.Config("Server.ServerJoin.RetryJoin", others))
+		}
+		cluster := nomadtest.New(t, nomadtest.Expect(3), server("a", "INFO", "b", "c"), server("b", "info", "a", "c"), server("c", "INFO", "b", "a"))
+		got := runAs(t, "drift", "-address", addresses(cluster))
+		assert.Zero(t, got.code, got.out)
+		matches(t, runAs(t, "drift", "-all", "-address", addresses(cluster)).out, "Server.RedundancyZone")
+		cluster = nomadtest.New(t, nomadtest.Expect(2), server("a", "INFO"), server("", "INFO"))
+		matches(t, runAs(t, "drift", "-address", addresses(cluster)).out, "2 settings differ$", "Server.RedundancyZone", `Consuls\[0\].Token`)
+	})
+}
+
+// TestNewServerThatIsCutOff is said not to be in the baseline although it has another problem.
+func TestNewServerThatIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "state")
+		assert.Zero(t, runAs(t, "drift", "-write", path, "-address", addresses(nomadtest.New(t, nomadtest.Servers(2)))).code)
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Partition("server-3")
+		got := runAs(t, "nomadops", "diff", "-baseline", path, "-address", addresses(cluster))
+		matches(t, got.out, "^server-3.global: isolated", "^server-3.global: its configuration is not compared: the baseline does not have it$")
+	})
+}

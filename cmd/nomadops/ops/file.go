@@ -10,8 +10,23 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"unicode/utf16"
 )
+
+// isStandardOutput reports whether a path stands for standard output.
+func isStandardOutput(path string) bool {
+	return path == "-" || slices.Contains([]string{"/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"}, filepath.Clean(path))
+}
+
+// create writes a file, or standard output. Then what else the subcommand prints goes to standard error.
+func (c *call) create(path string, replace bool, write func(io.Writer) error) error {
+	if !isStandardOutput(path) {
+		return writeFile(path, replace, write)
+	}
+	c.out = c.log
+	return write(c.Root().Writer)
+}
 
 // writeFile writes to what is at a path. A file appears, or replaces the one that was there, when it is complete. It has the
 // mode and owner of that. A pipe or a device is written to, and a link is followed.
@@ -62,10 +77,12 @@ func readFile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if rest, ok := bytes.CutPrefix(text, []byte("\xff\xfe")); ok {
-		units := make([]uint16, len(rest)/2)
-		binary.Decode(rest, binary.LittleEndian, units)
-		return []byte(string(utf16.Decode(units))), nil
+	for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
+		if rest, ok := bytes.CutPrefix(text, []byte(mark)); ok {
+			units := make([]uint16, len(rest)/2)
+			binary.Decode(rest, order, units)
+			return []byte(string(utf16.Decode(units))), nil
+		}
 	}
 	return bytes.TrimPrefix(text, []byte("\ufeff")), nil
 }

@@ -49,7 +49,7 @@ func TestWriteFile(t *testing.T) {
 // TestReadFile reads what Windows and its PowerShell save.
 func TestReadFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
-	for _, text := range []string{"é\r\n", "\ufeffé\r\n", "\xff\xfe\xe9\x00\r\x00\n\x00"} {
+	for _, text := range []string{"é\r\n", "\ufeffé\r\n", "\xff\xfe\xe9\x00\r\x00\n\x00", "\xfe\xff\x00\xe9\x00\r\x00\n"} {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		got, err := readFile(path)
 		require.NoError(t, err)

@@ -35,41 +35,6 @@ func logs() *cli.Command {
 		stringFlag("color", "`when` to use colors: auto, which is on a terminal without NO_COLOR, always\nor never", "auto", "auto", "always", "never"))
 }
 
-// sinceFlag makes the flag for how far back stored logs are read.
-func sinceFlag(usage, value string) cli.Flag {
-	return textFlag("since", usage, value, func(v string) error {
-		at, err := startOf(v)
-		if at.After(time.Now()) {
-			return errors.New("want 0s or more, or a time that has passed")
-		}
-		return err
-	})
-}
-
-// startOf reads an age, or the time when something began. It is zero for the age 0.
-func startOf(text string) (time.Time, error) {
-	now := time.Now()
-	for _, layout := range []string{"15:04", time.TimeOnly, time.DateOnly, "2006-01-02 15:04", time.DateTime, time.RFC3339} {
-		at, err := time.ParseInLocation(layout, text, time.Local)
-		if err == nil && at.Year() == 0 { // a time of day, the last one that has passed
-			at = at.AddDate(now.Year(), int(now.Month())-1, now.Day()-1)
-			if at.After(now) {
-				at = at.AddDate(0, 0, -1)
-			}
-		}
-		if err == nil {
-			return at, nil
-		}
-	}
-	age, err := period(text)
-	if err != nil {
-		return now, fmt.Errorf("%w, or a time such as 14:30 or 2006-01-02 14:30", err)
-	} else if age == 0 {
-		return time.Time{}, nil
-	}
-	return now.Add(-age), nil
-}
-
 func printLogs(ctx context.Context, c *call) error {
 	since, _ := startOf(c.String("since"))
 	follows := c.Bool("follow")
@@ -92,7 +57,7 @@ func printLogs(ctx context.Context, c *call) error {
 	var names []string
 	var sources []*source
 	for _, r := range routes {
-		sources = append(sources, &source{printer: p, agent: r, stored: make(chan watch.LogEvent), skipped: make(chan struct{})})
+		sources = append(sources, &source{printer: p, name: r.name, agent: r, stored: make(chan watch.LogEvent), skipped: make(chan struct{})})
 		if names = append(names, r.name); len(routes) > 1 {
 			p.column = max(p.column, len([]rune(r.name)))
 		}
@@ -161,11 +126,13 @@ func (c *call) logRoutes(ctx context.Context) (routes []route, err error) {
 // source is an agent whose log is printed.
 type source struct {
 	printer *logPrinter
+	name    string // of the agent, for other goroutines
 	agent   route
 	stored  chan watch.LogEvent // the stored entries, until merge has all or closes skipped
 	skipped chan struct{}
 	next    watch.LogEvent // of them, for merge
 
+	offset   time.Duration // of its clock, if that is wrong
 	inOutage bool
 	matched  bool // by -grep, the last entry
 }
@@ -184,10 +151,16 @@ func (s *source) print(ctx context.Context, since time.Time) error {
 	if !isStored {
 		endStored()
 	}
-	for event, err := range watch.LogSince(ctx, &s.agent, s.agent.byClock(ctx, since), opts) {
+	byClock := s.agent.byClock(ctx, since)
+	if note := clockNote(byClock.Sub(since)); note != "" && s.agent.self != nil { // Otherwise it is the clock of the agent that forwards the log.
+		s.offset = byClock.Sub(since)
+		p.call.note("%s: %s, and its entries show its own time", s.agent.name, note)
+	}
+	for event, err := range watch.LogSince(ctx, &s.agent, byClock, opts) {
 		noNode := errors.Is(event.Err, nomad.ErrNotFound) && s.agent.status == ""
 		refused := isFirst && (noNode || errors.Is(event.Err, nomad.ErrPermissionDenied))
-		if isFirst = false; event.Kind != watch.Entry {
+		isFirst = false
+		if event.Kind != watch.Entry {
 			isStored = false
 			endStored()
 		}
@@ -224,19 +197,28 @@ func (s *source) print(ctx context.Context, since time.Time) error {
 
 // reportMissing reports what the stored log lacks.
 func (s *source) reportMissing(synced watch.LogEvent, level nomad.LogLevel) {
-	lowest := nomad.LevelInfo // unless the agent says otherwise
-	if s.agent.self != nil {
-		lowest, _ = nomad.ParseLogLevel(s.agent.self.Config.LogLevel)
+	mayBeMissing := func(why string) {
+		event := watch.LogEvent{Kind: watch.Synced, Since: synced.Since, Err: errors.New(why)}
+		s.printer.problem(s.agent.name, event.String())
 	}
-	levels := []nomad.LogLevel{nomad.LevelTrace, nomad.LevelDebug, nomad.LevelInfo, nomad.LevelWarn, nomad.LevelError, "off"}
-	missing := "entries since " + synced.Since.Format(time.RFC3339) + " may be missing: "
 	if synced.Err != nil {
-		s.printer.problem(s.agent.name, missing+brief(synced.Err))
+		mayBeMissing(brief(synced.Err))
+	} else if note := beginningNote(synced); note != "" {
+		s.printer.call.note("%s: %s", s.agent.name, note)
 	}
-	if !synced.Since.IsZero() && slices.Index(levels, level) < slices.Index(levels, lowest) {
-		s.printer.problem(s.agent.name, missing+"by its log_level it stores only "+string(lowest)+" and above")
+	stored := nomad.LevelInfo // unless the agent says otherwise
+	if s.agent.self != nil {
+		if own, err := nomad.ParseLogLevel(s.agent.self.Config.LogLevel); err == nil {
+			stored = own
+		}
+	}
+	if !synced.Since.IsZero() && !stored.Includes(level) {
+		mayBeMissing("by its log_level it stores only " + string(stored) + " and above")
 	}
 }
+
+// nextTime returns when the next stored entry was written, by the local clock.
+func (s *source) nextTime() time.Time { return s.next.Entry.Time.Add(-s.offset) }
 
 // matches reports whether -grep matches an entry, or the one that a line belongs to.
 func (s *source) matches(e nomad.LogEntry) bool {
@@ -245,121 +227,4 @@ func (s *source) matches(e nomad.LogEntry) bool {
 		s.matched = pattern.String() == "" || pattern.MatchString(e.String())
 	}
 	return s.matched
-}
-
-// logPrinter prints the entries of all sources, and what is missing.
-type logPrinter struct {
-	call    *call
-	pattern *regexp.Regexp
-	follows bool
-	colored bool
-	column  int // width of names; 0 if they are not printed
-	done    context.CancelFunc
-
-	merging sync.WaitGroup
-
-	mu         sync.Mutex
-	left       int // how many entries are still to be printed; negative if that is not limited
-	incomplete bool
-	problems   map[string][]string // names by problem
-}
-
-// merge prints the stored entries of all sources in the order of their times, or the last ones of them. A source that sends none for 5 s
-// does not delay the others.
-func (p *logPrinter) merge(sources []*source) {
-	type entry struct {
-		from  *source
-		event watch.LogEvent
-	}
-	var last []entry
-	end := time.Now().Add(5 * time.Second)
-	ended := func(s *source) bool {
-		var late <-chan time.Time
-		if p.follows && p.left < 0 {
-			late = time.After(time.Until(end))
-		}
-		more := false
-		select {
-		case s.next, more = <-s.stored:
-		case <-late:
-			close(s.skipped)
-		}
-		return !more
-	}
-	open := slices.DeleteFunc(slices.Clone(sources), ended)
-	for len(open) > 0 {
-		first := slices.MinFunc(open, func(a, b *source) int { return a.next.Entry.Time.Compare(b.next.Entry.Time) })
-		if p.left > 0 {
-			last = append(last, entry{first, first.next})
-			last = last[max(0, len(last)-p.left):]
-		} else {
-			p.print(first, first.next)
-		}
-		if end = time.Now().Add(5 * time.Second); ended(first) {
-			open = slices.DeleteFunc(open, func(s *source) bool { return s == first })
-		}
-	}
-	for _, e := range last {
-		p.print(e.from, e.event)
-	}
-}
-
-// problem reports that a part of a log is missing. What several have in common is reported once.
-func (p *logPrinter) problem(name, why string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.incomplete = true; len(p.problems) == 0 {
-		time.AfterFunc(time.Second, p.report)
-	}
-	p.problems[why] = append(p.problems[why], name)
-}
-
-func (p *logPrinter) report() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, line := range lines(p.problems, ": ") {
-		p.call.note("%s", line)
-	}
-	clear(p.problems)
-}
-
-// print prints an entry to standard output and an outage to standard error.
-func (p *logPrinter) print(s *source, event watch.LogEvent) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.left == 0 {
-		return
-	}
-	isEntry := event.Kind == watch.Entry
-	if event.Entry.Time.IsZero() {
-		event.Entry.Message = strings.ReplaceAll(event.Entry.Message, "\t", "    ") // in the stack of a panic
-	} else {
-		event.Entry.Time = event.Entry.Time.Local() // Agents can have different time zones.
-	}
-	line := event.String()
-	if event.Kind == watch.Outage {
-		p.call.note("%s: outage: %s", s.agent.name, brief(event.Err))
-	} else if !isEntry {
-		p.call.note("%s: %s", s.agent.name, line)
-	}
-	if p.call.Bool("json") {
-		p.call.json(map[string]any{"agent": s.agent.name, "event": event})
-	} else if isEntry {
-		if color := colors[event.Entry.Level]; p.colored && color != "" {
-			line = color + line + "\x1b[0m"
-		}
-		if p.column > 0 {
-			line = fmt.Sprintf("%-*s  %s", p.column, s.agent.name, line)
-		}
-		fmt.Fprintln(p.call.out, line)
-	}
-	if isEntry {
-		if p.left--; p.left == 0 {
-			p.done()
-		}
-	}
-}
-
-var colors = map[nomad.LogLevel]string{
-	nomad.LevelTrace: "\x1b[90m", nomad.LevelDebug: "\x1b[90m", nomad.LevelWarn: "\x1b[33m", nomad.LevelError: "\x1b[31m",
 }

@@ -208,6 +208,7 @@ func TestStartOf(t *testing.T) {
 		for text, want := range map[string]time.Time{
 			"0": {}, "5": now.Add(-5 * time.Second), "1d": now.Add(-24 * time.Hour), "00:04": now.Add(-6 * time.Minute),
 			"23:30": now.Add(-40 * time.Minute), "23:30:05": now.Add(-40*time.Minute + 5*time.Second), "2000-01-02 00:10": now.Add(-24 * time.Hour),
+			"946857000": time.Unix(946857000, 0), "@946857000.25": time.Unix(946857000, 25e7), "946857000250": time.Unix(946857000, 25e7),
 			now.Add(-time.Minute).UTC().Format(time.RFC3339): now.Add(-time.Minute),
 		} {
 			got, err := startOf(text)
@@ -215,7 +216,7 @@ func TestStartOf(t *testing.T) {
 			assert.True(t, want.Equal(got), "%s: %v", text, got)
 		}
 		for text, want := range map[string]string{"-5": "want 0s or more, or a time that has passed", "2000-01-04": "want 0s or more, or a time that has passed",
-			"yesterday": "want a duration such as 30s, 5m or 1d, or a time such as 14:30 or 2006-01-02 14:30"} {
+			"1798231185": "want 0s or more, or a time that has passed", "yesterday": "want a duration such as 30s, 5m or 1d, or a time such as 14:30 or 2006-01-02 14:30"} {
 			assert.EqualError(t, sinceFlag("", "").(*cli.StringFlag).Validator(text), want)
 		}
 	})
@@ -345,5 +346,71 @@ func TestInterruptedInAnOutage(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(2), nomadtest.LogFile())
 		got := follow(t, cluster.Agent("server-2").Stop, "nomadops", "logs", "-address", addresses(cluster))
 		assert.Equal(t, 1, got.code)
+	})
+}
+
+// TestLogsOfANewServer wants an hour of a server that has run for a minute.
+func TestLogsOfANewServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, options := range [][]nomadtest.Option{nil, {nomadtest.LogFile()}} {
+			agent, started := nomadtest.New(t, options...).Agent("server-1"), time.Now()
+			time.Sleep(time.Minute)
+			got := run(t, agent, "logs", "-follow=false", "-since", "1h")
+			assert.Zero(t, got.code)
+			assert.Equal(t, "nomadops: server-1.global: its log begins at "+started.Format(time.RFC3339)+", when it was first started\n", got.log)
+		}
+	})
+}
+
+// TestWrongClock has a server whose clock is ten minutes ahead. Its entries are printed where they belong.
+func TestWrongClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(2), nomadtest.LogFile(), nomadtest.Debug())
+		time.Sleep(time.Hour)
+		entry := func(after time.Duration, message string) string {
+			return time.Now().Add(10*time.Minute+after).UTC().Format("2006-01-02T15:04:05.000Z") + " [INFO]  nomad: " + message + "\n"
+		}
+		file := entry(-time.Hour, "old") + entry(0, "entry 1")
+		time.Sleep(5 * time.Second)
+		cluster.Agent("server-1").Log("info", "nomad", "entry 2")
+		time.Sleep(5 * time.Second)
+		file += entry(0, "entry 3")
+		ahead := cluster.Agent("server-2")
+		ahead.Inject(nomadtest.Status(200, `{"Data":"`+base64.StdEncoding.EncodeToString([]byte(file))+`"}`), nomadtest.On("monitor/export"))
+		ahead.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			w.Header().Set("Date", time.Now().Add(10*time.Minute).UTC().Format(http.TimeFormat))
+			next(w, r)
+		}, nomadtest.On("/v1/regions"))
+		got := runAs(t, "nomadops", "logs", "-follow=false", "-since", "5m", "-address", addresses(cluster))
+		assert.Zero(t, got.code)
+		matches(t, got.out, `entry 1\n.*entry 2\n.*entry 3$`)
+		assert.Equal(t, "nomadops: server-2.global: its clock is 10m0s ahead of this machine's, and its entries show its own time\n", got.log)
+		_, m, _ := bundleOf(t, cluster.Agent("server-1"), "-address", ahead.URL(), "-since", "5m")
+		assert.Equal(t, map[string][]string{"its clock is 10m0s ahead of this machine's": {"server-2.global"}}, m.Notes)
+	})
+}
+
+// TestHungJournal has a server whose stored log has only heartbeats. The others' logs are there in the end.
+func TestHungJournal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
+		cluster.Agent("server-3").Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+			for ; r.Context().Err() == nil; pause(r.Context(), time.Second) {
+				fmt.Fprint(w, "{}")
+				http.NewResponseController(w).Flush()
+			}
+		}, nomadtest.On("monitor/export"))
+		time.Sleep(time.Hour)
+		cluster.Agent("server-1").Log("info", "nomad", "of another one")
+		started := time.Now()
+		got := runAs(t, "nomadops", "logs", "-follow=false", "-since", "5m", "-address", addresses(cluster))
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, "of another one$")
+		matches(t, got.log, `\Anomadops: waiting for the stored log of server-3.global\nnomadops: server-3.global: .* has sent nothing for 1m0s\n\z`)
+		files, m, code := bundleOf(t, cluster.Agent("server-1"), "-address", addresses(cluster))
+		assert.Equal(t, 1, code)
+		assert.Equal(t, map[string][]string{"the stored log has sent nothing for 1m0s": {"server-3.global"}}, m.Problems)
+		assert.Contains(t, files["server/server-1.global/monitor_export.log"], "of another one")
+		assert.Less(t, time.Since(started), 130*time.Second)
 	})
 }

@@ -1,0 +1,115 @@
+package ops
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"errors"
+	"math"
+	"path"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/nomad-go/nomad"
+)
+
+// collection gets the parts of an archive and writes them.
+type collection struct {
+	*call
+	agent  *nomad.Client
+	name   string // of the folder in the archive
+	redact redactor
+	self   *nomad.Self  // of the agent; nil if it refuses that
+	since  time.Time    // of the stored logs; zero for none
+	left   atomic.Int64 // bytes of -max-size
+
+	mu      sync.Mutex // for archive
+	archive *tar.Writer
+}
+
+func (b *collection) collect(ctx context.Context, m *manifest) error {
+	names := slices.DeleteFunc(b.StringSlice("server-id"), func(name string) bool { return name == "none" })
+	ids := b.StringSlice("node-id")
+	if b.demo != nil && len(ids) == 0 {
+		ids = []string{"all"}
+	}
+	members, routes, err := b.routes(ctx, b.agent, names, ids)
+	if err != nil && (members == nil || !slices.Contains(ids, "all")) { // Otherwise nodes.json of the region is missing, and says why.
+		return err
+	}
+	m.Agents = []*bundleAgent{b.cluster(ctx, members.Members)}
+	for _, r := range routes {
+		folder := path.Join(string(r.role), fileName(r.name))
+		a := &bundleAgent{Name: r.name, Status: r.status, Address: r.client.Address(), Folder: folder, Parts: b.parts(r), unreachable: r.why}
+		m.Agents, m.Direct = append(m.Agents, a), m.Direct && r.why == nil
+	}
+	for _, a := range m.Agents {
+		for _, p := range a.Parts {
+			p.File = path.Join(a.Folder, p.File)
+		}
+	}
+	b.note("collecting from %s", plural(len(m.Agents)-1, "agent"))
+	if err := b.saveAll(ctx, m.Agents); err != nil {
+		return err
+	}
+	m.summarize()
+	b.left.Store(math.MaxInt64)
+	return b.save(ctx, document("manifest.json", func(context.Context) (*manifest, error) { return m, nil }))
+}
+
+// saveAll saves the parts of all agents at the same time.
+func (b *collection) saveAll(ctx context.Context, agents []*bundleAgent) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	progress := newProgress(b.call, agents)
+	defer progress.report(ctx, max(b.Duration("duration"), b.Duration("pprof-duration")))()
+	slots := make(chan struct{}, 100)
+	each(len(agents), func(i int) {
+		a := agents[i]
+		each(len(a.Parts), func(i int) {
+			p := a.Parts[i]
+			if !p.isLog { // Logs are recorded all at once, so that they have the same minutes.
+				slots <- struct{}{}
+				defer func() { <-slots }()
+			}
+			if err := b.save(ctx, p); err != nil {
+				fail(err)
+			}
+			progress.done(p)
+		})
+	})
+	return context.Cause(ctx)
+}
+
+// save gets a part and adds it to the archive. It returns the errors of the disk.
+func (b *collection) save(ctx context.Context, p *part) error {
+	if p.Skipped != "" {
+		return nil
+	}
+	p.left, p.redact = &b.left, b.redact
+	defer func() { p.content = bytes.Buffer{} }()
+	err := p.get(ctx, p)
+	if errors.Is(err, nomad.ErrServerOnly) {
+		p.Skipped = "it is not a server"
+	}
+	if p.Skipped != "" {
+		return nil
+	}
+	if err != nil {
+		p.Error, p.isRefused = b.redact.text(brief(err)), errors.Is(err, nomad.ErrPermissionDenied)
+		if !p.isLog || p.content.Len() == 0 { // A log is kept even if it is cut short.
+			b.left.Add(int64(p.content.Len()))
+			return nil
+		}
+	}
+	p.Bytes = int64(p.content.Len())
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	err = b.archive.WriteHeader(&tar.Header{Name: path.Join(b.name, p.File), Mode: 0o600, Size: p.Bytes, ModTime: time.Now()})
+	if err == nil {
+		_, err = p.content.WriteTo(b.archive)
+	}
+	return err
+}

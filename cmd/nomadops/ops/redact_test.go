@@ -1,0 +1,85 @@
+package ops
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+)
+
+// TestRedactText has texts with the secret XX, which are redacted in a log and in a document alike.
+func TestRedactText(t *testing.T) {
+	r := redactor{known: []string{"a+b/known=="}}
+	for text, want := range map[string]string{
+		`artifact "http://deploy:XX@host/app.tar.gz": failed`:          `artifact "http://<redacted>@host/app.tar.gz": failed`,
+		`git::https://XX@host/app.git`:                                 `git::https://<redacted>@host/app.git`,
+		`https://deploy:X/X@X@host/app`:                                `https://<redacted>@host/app`,
+		`pull deploy:XX@registry.example.com/app`:                      `pull <redacted>@registry.example.com/app`,
+		`error="Get \"https://host/v1/app?code=XX&b=XX\": refused"`:    `error="Get \"https://host/v1/app?<redacted>\": refused"`,
+		`path=/v1/jobs?index=5&token=XX`:                               `path=/v1/jobs?index=5&token=<redacted>`,
+		`starting task: driver_cfg="{Command:/bin/app Args:[-p XX]}"`:  `starting task: driver_cfg=<redacted>`,
+		`launching: args=["-c", "echo ] XX"] task=web`:                 `launching: args=<redacted> task=web`,
+		`(runner) final config: {"Templates":[{"Contents":"PW=XX"}]}`:  `(runner) final config: <redacted>`,
+		`body="{\"auth\":\"XX\",\"Password\": \"X X\"}"`:               `body="{\"auth\":<redacted>,\"Password\": <redacted>}"`,
+		`DB_PASS=XX AWS_ACCESS_KEY_ID=XX bypass=yes`:                   `DB_PASS=<redacted> AWS_ACCESS_KEY_ID=<redacted> bypass=yes`,
+		`Authorization: Bearer XX, --password XX`:                      `Authorization: Bearer <redacted> --password <redacted>`,
+		`identity eyJXX.eyJXX.XX expired`:                              `identity <redacted> expired`,
+		`key a%2Bb%2Fknown%3D%3D refused`:                              `key <redacted> refused`,
+		`image redis:7@sha256:0a1b: failed to derive token: no leader`: "",
+		`encrypted=true token_ttl=30s address=http://10.0.0.1:4646/v1`: "",
+	} {
+		if want == "" {
+			want = text
+		}
+		assert.Equal(t, want, r.entry(nomad.LogEntry{Message: text}, new(secretLines)).Message)
+		document, _ := json.Marshal([]string{text})
+		document, err := r.json(document)
+		require.NoError(t, err)
+		var got []string
+		require.NoError(t, json.Unmarshal(document, &got))
+		assert.Equal(t, []string{want}, got)
+	}
+}
+
+func TestRedactDocument(t *testing.T) {
+	got, err := redactor{}.json([]byte(`[{"SecretID":"XX","Meta":{"db":"XX","on":"true"},"Args":["XX"],"TokenTTL":30000000000000000001,
+		"TaskStates":{"token-service":{"State":"dead"}},"Env":null,"Name":"web"}]`))
+	require.NoError(t, err)
+	assert.Equal(t, `[{"SecretID":"<redacted>","Meta":{"db":"<redacted>","on":"true"},"Args":["<redacted>"],"TokenTTL":30000000000000000001,`+
+		`"TaskStates":{"token-service":{"State":"dead"}},"Env":null,"Name":"web"}]`, strings.Join(strings.Fields(string(got)), ""))
+}
+
+// TestRedactLog has secrets of several lines, and entries of a log in JSON.
+func TestRedactLog(t *testing.T) {
+	var lines secretLines
+	var got []string
+	for _, e := range []nomad.LogEntry{
+		{Level: "info", Message: "starting task: driver=raw_exec"}, {Message: "  driver_cfg="}, {Message: "  | {Args:[-c XX"},
+		{Message: "Jan 02 15:04:05 host nomad[1]:   | XX]}"}, {Message: "  error="}, {Message: "  | refused"},
+		{Message: "-----BEGIN EC PRIVATE KEY-----"}, {Message: "XX"}, {Message: "-----END EC PRIVATE KEY-----"}, {Message: "panic"},
+		{Level: "info", Message: "a", Fields: map[string]any{"args": json.RawMessage(`["XX"]`), "url": "http://u:XX@host", "n": json.Number("7")}},
+	} {
+		got = append(got, redactor{}.entry(e, &lines).String())
+	}
+	assert.Equal(t, []string{"[INFO]  starting task: driver=raw_exec", "  driver_cfg=", "  | <redacted>", "Jan 02 15:04:05 host nomad[1]:   | <redacted>",
+		"  error=", "  | refused", "-----BEGIN EC PRIVATE KEY-----", "<redacted>", "<redacted>", "panic", "[INFO]  a: args=<redacted> n=7 url=http://<redacted>@host"}, got)
+}
+
+// FuzzRedact checks that a document stays one, and that a text loses the password of a URL behind it.
+func FuzzRedact(f *testing.F) {
+	f.Add(`{"a":[{"Meta":{"b":"c"}},"token=\"x"]}`)
+	f.Add(`args=["a`)
+	f.Fuzz(func(t *testing.T, text string) {
+		if got, err := (redactor{}).json([]byte(text)); json.Valid([]byte(text)) {
+			require.NoError(t, err)
+			assert.True(t, json.Valid(got))
+		}
+		if !strings.Contains(text, "pl4nted") {
+			assert.NotContains(t, redactor{}.text(text+" http://user:pl4nted@host"), "pl4nted")
+		}
+	})
+}
