@@ -69,6 +69,8 @@ func meaningOf(setting string, v reflect.Value) (meaning string, hasOne bool) {
 		if isPath(setting) && value != "" {
 			return path.Clean(value), true
 		}
+	case time.Time:
+		return value.UTC().String(), true
 	case []string:
 		if setting != "Files" && setting != "ConfigPaths" { // Of these the later one wins.
 			return strings.Join(setOf(value), "\n"), true

@@ -40,6 +40,7 @@ func TestDiffOfMeanings(t *testing.T) {
 		{"Server.JobGCThreshold", `""`, `"240m"`, `"1h"`},
 		{"Server.MaxHeartbeatsPerSecond", `0`, `50.0`, `5`},
 		{"Autopilot.CleanupDeadServers", `null`, `true`, `false`},
+		{"Version.BuildDate", `"2026-03-11T12:31:11Z"`, `"2026-03-11T18:01:11+05:30"`, `"2026-03-11T18:01:11Z"`},
 		{"Datacenter", `"dc1"`, `"dc1"`, `"DC1"`},
 	} {
 		one := with(t, test.setting, test.one)

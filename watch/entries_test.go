@@ -42,8 +42,8 @@ func TestIsSame(t *testing.T) {
 // TestFind has entries with the same text. Only their times tell which one is meant.
 func TestFind(t *testing.T) {
 	now := time.Now()
-	entry := func(after time.Duration, text string) nomad.LogEntry {
-		return nomad.LogEntry{Time: now.Add(after * time.Millisecond), Level: "info", Message: text}
+	entry := func(ms int, text string) nomad.LogEntry {
+		return nomad.LogEntry{Time: now.Add(time.Duration(ms) * time.Millisecond), Level: "info", Message: text}
 	}
 	l := entries{entry(0, "a"), entry(50, "b"), entry(100, "a")}
 	assert.Equal(t, -1, l.findOnly(entry(70, "a")), "it can be any of two")

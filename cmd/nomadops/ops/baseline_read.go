@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
@@ -122,13 +123,18 @@ func decodeConfig(tree map[string]any) *agentconfig.Config {
 	return config
 }
 
-// otherForm returns a number or a flag as text, and the other way round.
+// otherForm returns a number or a flag as text, and the other way round. It also mends a time with a space, or a zone without a colon.
 func otherForm(value any) any {
 	switch value := value.(type) {
 	case string:
 		var other any
 		if json.Unmarshal([]byte(strings.ToLower(value)), &other) == nil {
 			return other
+		}
+		for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05Z0700"} {
+			if at, err := time.Parse(layout, strings.Replace(value, " ", "T", 1)); err == nil {
+				return at
+			}
 		}
 	case float64, bool:
 		text, _ := json.Marshal(value)

@@ -52,7 +52,7 @@ func printLogs(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	p := &logPrinter{call: c, pattern: pattern, follows: follows, left: cmp.Or(int(c.Uint("n")), -1), done: cancel, problems: map[string][]string{},
+	p := &logPrinter{call: c, pattern: pattern, follows: follows, left: cmp.Or(int(c.Uint("n")), -1), done: cancel, notes: map[string][]string{},
 		colored: c.String("color") == "always" || c.String("color") == "auto" && c.width > 0 && os.Getenv("NO_COLOR") == ""}
 	var names []string
 	var sources []*source
@@ -154,7 +154,7 @@ func (s *source) print(ctx context.Context, since time.Time) error {
 	byClock := s.agent.byClock(ctx, since)
 	if note := clockNote(byClock.Sub(since)); note != "" && s.agent.self != nil { // Otherwise it is the clock of the agent that forwards the log.
 		s.offset = byClock.Sub(since)
-		p.call.note("%s: %s, and its entries show its own time", s.agent.name, note)
+		p.note(s.agent.name, note+", and its entries show its own time")
 	}
 	for event, err := range watch.LogSince(ctx, &s.agent, byClock, opts) {
 		noNode := errors.Is(event.Err, nomad.ErrNotFound) && s.agent.status == ""
@@ -204,7 +204,7 @@ func (s *source) reportMissing(synced watch.LogEvent, level nomad.LogLevel) {
 	if synced.Err != nil {
 		mayBeMissing(brief(synced.Err))
 	} else if note := beginningNote(synced); note != "" {
-		s.printer.call.note("%s: %s", s.agent.name, note)
+		s.printer.note(s.agent.name, note)
 	}
 	stored := nomad.LevelInfo // unless the agent says otherwise
 	if s.agent.self != nil {

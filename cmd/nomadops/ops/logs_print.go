@@ -27,7 +27,7 @@ type logPrinter struct {
 	mu         sync.Mutex
 	left       int // how many entries are still to be printed; negative if that is not limited
 	incomplete bool
-	problems   map[string][]string // names by problem
+	notes      map[string][]string // names by what is yet to be said about them
 }
 
 // merge prints the stored entries of all sources in the order of their times, or the last ones of them. A source that sends none for 5 s
@@ -77,24 +77,31 @@ func (p *logPrinter) merge(sources []*source) {
 	}
 }
 
-// problem reports that a part of a log is missing. What several have in common is reported once.
+// problem reports that a part of a log is missing.
 func (p *logPrinter) problem(name, why string) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.incomplete = true
-	if len(p.problems) == 0 {
+	p.mu.Unlock()
+	p.note(name, why)
+}
+
+// note says something about an agent. What several have in common within a second is said once.
+func (p *logPrinter) note(name, text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.notes) == 0 {
 		time.AfterFunc(time.Second, p.report)
 	}
-	p.problems[why] = append(p.problems[why], name)
+	p.notes[text] = append(p.notes[text], name)
 }
 
 func (p *logPrinter) report() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, line := range lines(p.problems, ": ") {
+	for _, line := range lines(p.notes, ": ") {
 		p.call.note("%s", line)
 	}
-	clear(p.problems)
+	clear(p.notes)
 }
 
 // print prints an entry to standard output and an outage to standard error.

@@ -276,7 +276,7 @@ var formerRuns = []struct {
 	{"logs", "-demo -n 3", 0, `^server-\d\.\w+ +\S+ \[(INFO|WARN|ERROR)\] +nomad\.\w+: .+: count=\d+ server=server-`, "following"},
 	{"logs", "-demo -n 1 -level error -json", 0, `"agent":"server-\d\.\w+".*"level":"error","module":"nomad\.raft"`, ""},
 	{"logs", "-demo -n 1 -level warn -color always", 0, "\x1b\\[3[13]m.*\x1b\\[0m", ""},
-	{"logs", "-demo -since 1h -grep TTL -n 2", 1, `\[WARN\]  nomad\.raft: node TTL expired`, "the log file begins later"},
+	{"logs", "-demo -since 1h -grep TTL -n 2", 0, `\[WARN\]  nomad\.raft: node TTL expired`, "when it was first started"},
 	{"logs", "-level loud", 2, "", `"loud" for flag -level: .*want trace`},
 	{"logs", "-follow=false", 2, "", "-follow=false requires -since"},
 	{"logs", "-since -1s", 2, "", "-since: want 0s or more"},
