@@ -35,10 +35,23 @@ func newRedactor(token string, keys *nomad.Keyring) redactor {
 	return redactor{slices.DeleteFunc(known, func(secret string) bool { return secret == "" })}
 }
 
-// secretNames matches the end of a name whose value is a secret, or can hold any. In driver_cfg and args, clients log the command line of
-// a task, with the values of its variables.
-const secretNames = `(?i:(?:token|secret|passw(?:or)?d|passphrase|credential|encrypt|(?:api|access|private|ssh)[_-]?key)[\w.-]*|` +
-	`(?:\b|_)(?:driver_cfg|args|env|auth|authorization|pass|pwd|leaderacl))`
+// A name has a secret as its value if it contains one of secretWords, or if its last word is one of secretEnds. In driver_cfg and args,
+// clients log the command line of a task, with the values of its variables.
+var (
+	secretWords = strings.Fields(`token secret password passwd passphrase credential encrypt apikey api_key api-key accesskey access_key access-key
+		privatekey private_key private-key sshkey ssh_key ssh-key`)
+	secretEnds  = strings.Fields("driver_cfg args env auth authorization pass pwd leaderacl")
+	secretNames = `(?i:(?:` + strings.Join(secretWords, "|") + `)[\w.-]*|(?:\b|_)(?:` + strings.Join(secretEnds, "|") + `))`
+)
+
+// mayHaveSecretName saves the time of regular expressions, which are a hundred times slower, for most texts. The text is in lower case.
+func mayHaveSecretName(lower string) bool {
+	return containsAny(lower, secretWords) || containsAny(lower, secretEnds)
+}
+
+func containsAny(text string, words []string) bool {
+	return slices.ContainsFunc(words, func(word string) bool { return strings.Contains(text, word) })
+}
 
 const (
 	quoted  = `"(?:[^"\\]|\\.)*"`
@@ -49,9 +62,7 @@ var (
 	secretName = regexp.MustCompile(secretNames + `$`)
 	// secretField is a field with such a name, as in token=…, args=["…"] and "secret_id":"…".
 	secretField = regexp.MustCompile(`(` + secretNames + `(?:=|\\*"\s*:\s*))(` + quoted + `|` + escaped + `|\[(?:` + quoted + `|[^\]"])*\]|[^\s,;&}\]]+)`)
-	// secretBelow is such a field at the end of a line. Its value has several lines, which follow.
-	secretBelow = regexp.MustCompile(secretNames + `=$`)
-	// lineOfValue is one of these lines, maybe behind what journalctl puts before it.
+	// lineOfValue is a line of a field's value that has several, maybe behind what journalctl puts before it. They follow a line such as "args=".
 	lineOfValue = regexp.MustCompile(`^(?:[^\]]*\]:)?\s+\|`)
 	// query is a word with the query of a URL.
 	query = regexp.MustCompile(`([^\s"'=?]*)\?[\w.%-]+=(?:[^\s"'\\]|\\[^"])*`)
@@ -59,12 +70,17 @@ var (
 	login = regexp.MustCompile(`[\w.%+-]+:[^\s"'/:<][^\s"'<]*@([\w.\[-]+)`)
 )
 
-// secretForms match secrets by their form. The first group stays.
-var secretForms = []*regexp.Regexp{
-	regexp.MustCompile(`(final config: ).*`), // of a task's templates, with their text
-	regexp.MustCompile(`(?i)(authorization\W{1,6}(?:bearer|basic) |passw(?:or)?d: |--?(?:passw(?:or)?d|token|secret) )[^\s"\\]+`),
-	regexp.MustCompile(`()\b(?:eyJ[\w-]+\.[\w-]+\.[\w-]+|hv[sbr]\.[\w-]{20,})`), // a JSON Web Token, and a token of Vault
-	regexp.MustCompile(`(?s)(PRIVATE KEY-----).+`),
+// secretForms match secrets by their form. The first group of a pattern stays. It is tried only on a text that has one of the signs, in any case.
+var secretForms = []struct {
+	signs   []string
+	pattern *regexp.Regexp
+}{
+	{[]string{"final config: "}, regexp.MustCompile(`(final config: ).*`)}, // of a task's templates, with their text
+	{[]string{"authorization"}, regexp.MustCompile(`(?i)(authorization\W{1,6}(?:bearer|basic) )[^\s"\\]+`)},
+	{[]string{"passw", "-token ", "-secret "}, regexp.MustCompile(`(?i)(passw(?:or)?d: |-(?:passw(?:or)?d|token|secret) )[^\s"\\]+`)},
+	{[]string{"eyj"}, regexp.MustCompile(`()\beyJ[\w-]+\.[\w-]+\.[\w-]+`)},            // a JSON Web Token
+	{[]string{"hvs.", "hvb.", "hvr."}, regexp.MustCompile(`()\bhv[sbr]\.[\w-]{20,}`)}, // a token of Vault
+	{[]string{"private key-----"}, regexp.MustCompile(`(?s)(PRIVATE KEY-----).+`)},
 }
 
 // userInfo is the user of a URL, which can be a token, and the password, in which people do not escape / and @.
@@ -74,9 +90,6 @@ var userInfo = regexp.MustCompile(`://(?:[^\s"/:]*:[^\s"]*|[^\s"/]+)@`)
 func (r redactor) text(text string) string {
 	if r.mayHaveKnown(text) {
 		text = show.Redact(text, r.known...)
-	}
-	if !strings.ContainsAny(text, " =.@\"") { // as most values in documents
-		return text
 	}
 	if strings.Contains(text, "@") {
 		text = userInfo.ReplaceAllString(text, "://"+show.Mark+"@")
@@ -95,8 +108,14 @@ func (r redactor) text(text string) string {
 			return match[1] + "?" + show.Mark
 		})
 	}
+	lower := strings.ToLower(text)
 	for _, form := range secretForms {
-		text = form.ReplaceAllString(text, "${1}"+show.Mark)
+		if containsAny(lower, form.signs) {
+			text = form.pattern.ReplaceAllString(text, "${1}"+show.Mark)
+		}
+	}
+	if !mayHaveSecretName(lower) {
+		return text
 	}
 	return replace(secretField, text, func(match []string) string {
 		if isHarmless(strings.Trim(match[2], `"\`)) {
@@ -140,7 +159,7 @@ func isHarmless(value string) bool {
 
 // value returns the value of a name without its secrets.
 func (r redactor) value(name, value string) string {
-	if !isHarmless(value) && secretName.MatchString(name) {
+	if mayHaveSecretName(strings.ToLower(name)) && secretName.MatchString(name) && !isHarmless(value) {
 		return show.Mark
 	}
 	return r.text(value)
@@ -193,15 +212,15 @@ func (r redactor) entry(e nomad.LogEntry, lines *secretLines) nomad.LogEntry {
 	if e.Level != "" {
 		*lines = secretLines{}
 	}
-	if prefix := lineOfValue.FindString(line); lines.ofField && prefix != "" {
-		e.Message = prefix + " " + show.Mark
+	if lines.ofField && lineOfValue.MatchString(line) {
+		e.Message = lineOfValue.FindString(line) + " " + show.Mark
 		return e
 	}
 	e.Message = r.text(line)
 	if lines.ofKey {
 		e.Message = show.Mark
 	}
-	lines.ofField = secretBelow.MatchString(line)
+	lines.ofField = strings.HasSuffix(line, "=") && secretName.MatchString(line[:len(line)-1])
 	if strings.Contains(line, "PRIVATE KEY-----") {
 		lines.ofKey = !strings.Contains(line, "-----END")
 	}
