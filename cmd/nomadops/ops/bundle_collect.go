@@ -25,6 +25,8 @@ type collection struct {
 	since  time.Time    // of the stored logs; zero for none
 	left   atomic.Int64 // bytes of -max-size
 
+	knowsToken map[string]func() bool // by region; each asks once
+
 	mu      sync.Mutex // for archive
 	archive *tar.Writer
 }
@@ -39,10 +41,14 @@ func (b *collection) collect(ctx context.Context, m *manifest) error {
 	if err != nil && (members == nil || !slices.Contains(ids, "all")) { // Otherwise nodes.json of the region is missing, and says why.
 		return err
 	}
+	b.knowsToken = map[string]func() bool{}
+	for _, region := range regionsOf(members.Members) {
+		b.knowsToken[region] = sync.OnceValue(func() bool { return b.isTokenKnown(ctx, region) })
+	}
 	m.Agents = []*bundleAgent{b.cluster(ctx, members.Members)}
 	for _, r := range routes {
 		folder := path.Join(string(r.role), fileName(r.name))
-		a := &bundleAgent{Name: r.name, Status: r.status, Address: r.client.Address(), Folder: folder, Parts: b.parts(r), unreachable: r.why}
+		a := &bundleAgent{Name: r.name, Status: r.status, Address: r.client.Address(), Folder: folder, Parts: inRegion(r.region, b.parts(r)), unreachable: r.why}
 		m.Agents, m.Direct = append(m.Agents, a), m.Direct && r.why == nil
 	}
 	for _, a := range m.Agents {
@@ -83,6 +89,16 @@ func (b *collection) saveAll(ctx context.Context, agents []*bundleAgent) error {
 	return context.Cause(ctx)
 }
 
+// isTokenKnown reports false if a region refuses to describe the token, which needs no right.
+func (b *collection) isTokenKnown(ctx context.Context, region string) bool {
+	if b.String("token") == "" {
+		return true
+	}
+	client, _ := b.agent.With(nomad.WithRegion(region))
+	_, err := client.Do(ctx, &nomad.Request{Path: "/v1/acl/token/self"}, nil)
+	return !isForbidden(err)
+}
+
 // save gets a part and adds it to the archive. It returns the errors of the disk.
 func (b *collection) save(ctx context.Context, p *part) error {
 	if p.Skipped != "" {
@@ -91,6 +107,10 @@ func (b *collection) save(ctx context.Context, p *part) error {
 	p.left, p.redact = &b.left, b.redact
 	defer func() { p.content = bytes.Buffer{} }()
 	err := p.get(ctx, p)
+	if knows := b.knowsToken[p.region]; isForbidden(err) && knows != nil && !knows() { // Then no right would help.
+		err = errors.New("region " + p.region + " does not know the ACL token")
+		p.Skipped, p.Notes = "", nil
+	}
 	if errors.Is(err, nomad.ErrServerOnly) {
 		p.Skipped = "it is not a server"
 	}

@@ -27,9 +27,16 @@ func (b *collection) cluster(ctx context.Context, members []nomad.Member) *bundl
 	parts := append(own(b.agent), document("members.json", agent.Members), document("leader.json", b.agent.Status.Leader), keyring)
 	for _, region := range regionsOf(members) {
 		client, _ := b.agent.With(nomad.WithRegion(region))
-		parts = append(parts, regionParts(client, "../region/"+fileName(region)+"/")...)
+		parts = append(parts, inRegion(region, regionParts(client, "../region/"+fileName(region)+"/"))...)
 	}
 	return &bundleAgent{Name: "cluster", Folder: "cluster", Parts: parts}
+}
+
+func inRegion(region string, parts []*part) []*part {
+	for _, p := range parts {
+		p.region = region
+	}
+	return parts
 }
 
 // regionParts has what the servers of a region report about it.

@@ -22,6 +22,7 @@ type part struct {
 	Skipped string   `json:"skipped,omitempty"` // why it does not apply
 	Notes   []string `json:"notes,omitempty"`   // what its readers should know
 
+	region    string // whose ACLs apply; empty for the region of the agent that lists the members
 	isLog     bool
 	isRefused bool // the error is a refusal of the token
 	get       func(ctx context.Context, p *part) error

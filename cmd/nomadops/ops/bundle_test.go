@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"io"
 	"maps"
+	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -300,6 +301,24 @@ func TestRefusedParts(t *testing.T) {
 		assert.Equal(t, map[string][]string{
 			"allocations.json, evaluations.json: Permission denied: it requires a valid ACL token with read-job in all namespaces": {"region global"},
 		}, m.Problems)
+	})
+}
+
+// TestBundleWithALocalToken has a token that only one of two regions knows. That is one problem, and no right is missing.
+func TestBundleWithALocalToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const token = "0a0a0a0a-0a0a-0a0a-0a0a-0a0a0a0a0a0a"
+		cluster := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Servers(1, nomadtest.Token(token, "management")), nomadtest.Servers(1, nomadtest.Region("eu")))
+		cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.FormValue("region") == "eu" { // A real server leaves the token to the region that it forwards to.
+				http.Error(w, "Permission denied", http.StatusForbidden)
+				return
+			}
+			next(w, r)
+		})
+		_, m, code := bundleOf(t, cluster.Agent("server-1"), "-address", cluster.URL("server-2"), "-token", token)
+		assert.Equal(t, 1, code)
+		assert.Equal(t, map[string][]string{"region eu does not know the ACL token": {"region eu", "server-2.eu"}}, m.Problems)
 	})
 }
 
