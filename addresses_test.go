@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -13,7 +12,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -274,105 +272,6 @@ func TestSeveralAddressesRoles(t *testing.T) {
 	assert.ErrorContains(t, err, "not server.global.nomad")
 }
 
-// TestSeveralAddressesOfRegions has a server of another region in the list, which would answer for its own.
-func TestSeveralAddressesOfRegions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
-		urls := urlsOf(cluster)
-		client := cluster.Client("server-1", nomad.WithAddresses(urls[0], urls[3], urls[1]), nomad.WithRegion("global"))
-		register := func() error {
-			_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/jobs", Body: struct{}{}}, nil)
-			return err
-		}
-		for _, agent := range cluster.Agents() {
-			agent.Inject(nomadtest.Status(200, "{}"), nomadtest.On("/v1/jobs"))
-		}
-		require.NoError(t, register())
-		cluster.Agent("server-1").Stop()
-		require.NoError(t, register())
-		members, err := client.Agent.Members(t.Context())
-		require.NoError(t, err)
-		assert.Equal(t, "server-2", members.ServerName)
-		cluster.Agent("server-2").Stop()
-		err = register()
-		require.ErrorIs(t, err, nomad.ErrUnavailable)
-		assert.ErrorContains(t, err, urls[3]+" belongs to another region")
-		cluster.Agent("server-4").Inject(nomadtest.Status(502, ""), nomadtest.On("/v1/status/peers"))
-		require.ErrorIs(t, register(), nomad.ErrUnavailable)
-	})
-}
-
-// region stands in place of agents on several hosts, without a network.
-type region struct {
-	mu    sync.Mutex
-	peers map[string]string // what each host responds to /v1/status/peers. A host that is not there is down
-}
-
-func (r *region) set(peers map[string]string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.peers = peers
-}
-
-// RoundTrip responds as an agent does. One that names no servers sees no leader.
-func (r *region) RoundTrip(req *http.Request) (*http.Response, error) {
-	r.mu.Lock()
-	peers, isUp := r.peers[req.URL.Hostname()]
-	r.mu.Unlock()
-	if !isUp {
-		return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
-	}
-	status, body := http.StatusOK, strconv.Quote(req.URL.Hostname())
-	switch {
-	case req.URL.Path == "/v1/status/peers":
-		body = peers
-	case peers == "[]" && req.URL.Path == "/v1/status/leader":
-		body = `""`
-	case peers == "[]":
-		time.Sleep(5 * time.Second)
-		status, body = http.StatusInternalServerError, "No cluster leader"
-	}
-	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body)), ContentLength: int64(len(body)), Request: req}, nil
-}
-
-// TestSeveralAddressesOfOneRegion has agents on different hosts whose servers come and go. A healthy one is always found.
-func TestSeveralAddressesOfOneRegion(t *testing.T) {
-	const old, mixed, replaced = `["10.0.0.1:4647","10.0.0.2:4647"]`, `["10.0.0.2:4647","10.0.0.3:4647"]`, `["10.0.0.3:4647","10.0.0.4:4647"]`
-	type peers = map[string]string
-	for _, row := range []struct {
-		name  string
-		pause time.Duration // before each step
-		steps []peers
-		want  []string // the host that responds after each step
-	}{
-		{"the first has not joined yet", time.Second, []peers{{"a": "[]", "b": old, "c": old}, {"a": "[]", "c": old}}, []string{"b", "c"}},
-		{"the first is down at the start", time.Second, []peers{{"b": old, "c": old}, {"c": old}}, []string{"b", "c"}},
-		{"the cluster starts", time.Second, []peers{{"a": "[]", "b": "[]", "c": "[]"}, {"b": old, "c": old}}, []string{"", "b"}},
-		{"another one has not joined yet", time.Second, []peers{{"a": old, "b": "[]", "c": old}, {"b": "[]", "c": old}}, []string{"a", "c"}},
-		{"all are replaced in an hour, with requests", 20 * time.Minute, []peers{{"a": old, "b": old}, {"a": mixed, "b": mixed}, {"b": replaced}}, []string{"a", "a", "b"}},
-		{"the others are replaced in months, without a request", 2000 * time.Hour, []peers{{"a": old, "b": old}, {"a": replaced}, {"b": replaced}}, []string{"a", "a", "b"}},
-		{"one is of another region, and the right one is down for months", 2000 * time.Hour, []peers{{"a": old}, {"b": replaced}, {"a": old, "b": replaced}}, []string{"a", "", "a"}},
-		{"the first is down at the start, and the others contradict each other", time.Second, []peers{{"b": old, "c": replaced}, {"a": replaced, "b": old, "c": replaced}, {"b": old, "c": replaced}}, []string{"", "a", "c"}},
-		{"all are replaced quickly, with requests", 15 * time.Second, []peers{{"a": old, "b": old}, {"a": mixed, "b": mixed}, {"b": replaced}}, []string{"a", "a", "b"}},
-		{"a proxy does not let the question pass", time.Second, []peers{{"b": `"?"`}}, []string{"b"}},
-		{"one is of another region", time.Second, []peers{{"a": old, "b": `["10.9.9.9:4647"]`}, {"b": `["10.9.9.9:4647"]`}}, []string{"a", ""}},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			agents := new(region)
-			client := clientOf(t, nomad.WithAddresses("a:4646", "b:4646", "c:4646"), nomad.WithHTTPClient(&http.Client{Transport: agents}))
-			for i, peers := range row.steps {
-				time.Sleep(row.pause)
-				agents.set(peers)
-				for _, method := range []string{"GET", "PUT"} {
-					var host string
-					_, err := client.Do(t.Context(), &nomad.Request{Method: method, Path: "/v1/jobs"}, &host)
-					assert.Equal(t, row.want[i], host, "%s, step %d: %v", row.name, i+1, err)
-				}
-			}
-		})
-	}
-}
-
 // TestSeveralAddressesFull has a server whose connections are all taken by others. It costs a second.
 func TestSeveralAddressesFull(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
@@ -455,87 +354,6 @@ func noLeaderAfter(wait time.Duration) nomadtest.Fault {
 		time.Sleep(wait)
 		http.Error(w, "No cluster leader", http.StatusInternalServerError)
 	}
-}
-
-// TestAttempts counts the requests that reach an agent when each fails. docs/limits.md has these numbers.
-func TestAttempts(t *testing.T) {
-	for _, row := range []struct {
-		name      string
-		fault     nomadtest.Fault
-		hasActed  bool // or may have
-		isRetried bool
-	}{
-		{"a proxy has lost the agent", nomadtest.Status(502, ""), true, true},
-		{"the connection is lost", nomadtest.Reset(), true, true},
-		{"the agent is full", nomadtest.Status(429, ""), false, true},
-		{"the agent has waited for a leader", noLeaderAfter(5 * time.Second), false, true},
-		{"the agent is being stopped, and does not wait for a leader", noLeaderAfter(0), false, true},
-	} {
-		for i := range 16 {
-			method, addresses, retries, isLent := []string{"GET", "PUT"}[i%2], []int{1, 3}[i/2%2], i/4%2, i/8%2 == 1
-			synctest.Test(t, func(t *testing.T) {
-				cluster, client := three(t, nomad.WithRetries(retries))
-				var attempts atomic.Int32
-				for _, agent := range cluster.Agents() {
-					agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-						io.Copy(io.Discard, r.Body)
-						attempts.Add(1)
-						row.fault(w, r, next)
-					}, nomadtest.On("/v1/jobs"))
-				}
-				client, err := client.With(nomad.WithAddresses(urlsOf(cluster)[:addresses]...))
-				require.NoError(t, err)
-				nameOf(t, client)
-				if isLent {
-					req, err := http.NewRequestWithContext(t.Context(), method, client.Address()+"/v1/jobs", strings.NewReader("{}"))
-					require.NoError(t, err)
-					if res, err := client.HTTPClient().Do(req); err == nil {
-						res.Body.Close()
-					}
-				} else {
-					_, err := client.Do(t.Context(), &nomad.Request{Method: method, Path: "/v1/jobs", Body: []byte("{}")}, nil)
-					require.Error(t, err)
-				}
-				want := addresses
-				if row.isRetried {
-					want *= 1 + retries
-				}
-				if row.hasActed && method == "PUT" {
-					want = 1
-				}
-				assert.EqualValues(t, want, attempts.Load(), "%s: %s to %d addresses, %d retries, HTTPClient: %v", row.name, method, addresses, retries, isLent)
-			})
-		}
-	}
-}
-
-// TestAttemptsWithoutLeader has a leader that changes all the time while a request waits. It does not go on for ever.
-func TestAttemptsWithoutLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster, client := three(t, nomad.WithRetries(0))
-		var attempts atomic.Int32
-		for _, agent := range cluster.Agents() {
-			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-				attempts.Add(1)
-				<-r.Context().Done()
-			}, nomadtest.On("/v1/jobs"))
-		}
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			_, err := client.HTTPClient().Get(client.Address() + "/v1/jobs")
-			assert.ErrorIs(t, err, nomad.ErrUnavailable)
-		}()
-		for i := 0; ; i++ {
-			select {
-			case <-done:
-				assert.EqualValues(t, 3, attempts.Load())
-				return
-			case <-time.After(5 * time.Second):
-				cluster.Agents()[i%3].TakeLead()
-			}
-		}
-	})
 }
 
 // TestSeveralAddressesReader has a body that can be read once, and an agent that hangs after it has read it. The request could be repeated, but not its body.
@@ -672,70 +490,6 @@ type closer struct {
 func (c *closer) Close() error {
 	c.closed++
 	return nil
-}
-
-// TestUnknownResult has changes whose result nobody can know, and one that was surely not made.
-func TestUnknownResult(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t)
-		client, agent := cluster.Client("server-1"), cluster.Agent("server-1")
-		put := func() error {
-			_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/jobs"}, nil)
-			return err
-		}
-		for _, fault := range []nomadtest.Fault{nomadtest.Stall(), nomadtest.Reset()} {
-			injected := agent.Inject(fault)
-			assert.ErrorContains(t, put(), "it is unknown whether the agent has acted on the request")
-			_, err := client.Agent.Members(t.Context())
-			assert.NotContains(t, err.Error(), "unknown")
-			injected.Remove()
-		}
-		agent.Stop()
-		assert.NotContains(t, put().Error(), "unknown")
-	})
-}
-
-// TestUnknownResultOfOthers has other code send a change without a time limit to a server that hangs.
-func TestUnknownResultOfOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		client := cluster.Client("server-1", nomad.WithAddresses(urlsOf(cluster)...))
-		_, err := client.Status.Leader(t.Context())
-		require.NoError(t, err)
-		cluster.Agent("server-1").Inject(nomadtest.Stall())
-		began := time.Now()
-		_, err = client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
-		assert.ErrorContains(t, err, "it is unknown whether the agent has acted on the request")
-		assert.ErrorIs(t, err, context.DeadlineExceeded)
-		assert.Equal(t, nomad.DefaultTimeout, time.Since(began))
-	})
-}
-
-// TestNoPathToRegion asks for a region whose server is down, and for one that does not exist. Agents say the same of both.
-func TestNoPathToRegion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.ACLs())
-		cluster.Agent("server-2").Stop()
-		time.Sleep(time.Minute)
-		for _, row := range []struct {
-			region, token string
-			want          error
-			text          string
-		}{
-			{"eu", nomadtest.ManagementToken, nomad.ErrUnavailable, "No path to region: all servers of the region are down"},
-			{"mars", nomadtest.ManagementToken, nomad.ErrNotFound, "No path to region"},
-			{"eu", "", nomad.ErrNotFound, "the region does not exist, or all its servers are down"}, // it may not see the members
-		} {
-			client := cluster.Client("server-1", nomad.WithToken(row.token), nomad.WithRetries(0))
-			_, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/status/peers", Query: url.Values{"region": {row.region}}}, nil)
-			require.ErrorIs(t, err, row.want)
-			assert.ErrorContains(t, err, row.text)
-			client, err = client.With(nomad.WithRegion(row.region))
-			require.NoError(t, err)
-			_, err = client.Status.Peers(t.Context())
-			require.ErrorIs(t, err, row.want)
-		}
-	})
 }
 
 // TestSeveralAddressesAllFail has errors that name each agent.
@@ -1043,34 +797,6 @@ func TestSeveralAddressesWrapped(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, urlsOf(cluster)[0], hosts[0])
 	assert.Equal(t, urlsOf(cluster)[1], hosts[len(hosts)-1])
-}
-
-func TestWithAddresses(t *testing.T) {
-	for _, row := range []struct {
-		addresses []string
-		want      string
-	}{
-		{nil, "WithAddresses: no address"},
-		{[]string{"http://127.0.0.2:4646", "unix:///run/nomad.sock"}, "a unix socket cannot be one of several"},
-		{[]string{"unix:///run/nomad.sock", "http://127.0.0.2:4646"}, "a unix socket cannot be one of several"},
-		{[]string{"http://127.0.0.2:4646", "127.0.0.3"}, `WithAddresses: "127.0.0.3": want http://host:port`},
-		{[]string{"127.0.0.2:4646", "127.0.0.3:4646"}, ""},
-		{[]string{"unix:///run/nomad.sock"}, ""},
-	} {
-		client, err := nomad.NewClient(nomad.WithAddresses(row.addresses...))
-		if row.want != "" {
-			require.ErrorIs(t, err, nomad.ErrInvalidArgument)
-			assert.ErrorContains(t, err, row.want)
-			continue
-		}
-		require.NoError(t, err)
-		assert.Contains(t, client.Address(), strings.TrimPrefix(row.addresses[0], "http://"))
-	}
-	_, err := nomad.NewClient(nomad.WithAddress("http://127.0.0.2:4646,http://127.0.0.3:4646"))
-	assert.ErrorContains(t, err, "or WithAddresses")
-	for _, option := range []nomad.Option{nomad.WithAddress("http://127.0.0.2:4646, "), nomad.WithAddresses("http://127.0.0.2:4646,127.0.0.3:4646,")} {
-		assert.Equal(t, "http://127.0.0.2:4646", clientOf(t, option).Address(), "a comma at the end")
-	}
 }
 
 // TestSeveralAddressesCertificates has an agent with the certificate of another one. It gets neither a request nor the token.

@@ -213,14 +213,7 @@ func (h *Health) check() error {
 
 // message returns the reasons.
 func (h *Health) message() string {
-	var parts []string
-	if h.Server != nil && !h.Server.OK {
-		parts = append(parts, "server: "+h.Server.Message)
-	}
-	if h.Client != nil && !h.Client.OK {
-		parts = append(parts, "client: "+h.Client.Message)
-	}
-	return strings.Join(parts, "; ")
+	return document{Server: (*roleState)(h.Server), Client: (*roleState)(h.Client)}.message()
 }
 
 var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: healthPath, unhealthy: http.StatusInternalServerError}
@@ -293,56 +286,4 @@ func addressQuery(call string, addresses []string) (url.Values, error) {
 		query.Add("address", address)
 	}
 	return query, nil
-}
-
-var reloadEndpoint = &endpoint{name: "Reload", method: http.MethodPut, path: "/v1/agent/reload", acl: "agent:write", since: "2.0.3", decode: decodeEmpty}
-
-// Reload makes an agent read its configuration files again, as the signal SIGHUP does. The agent applies settings that can change while it
-// runs, such as the log level and TLS certificates.
-//
-// The error reports only some of the settings that the agent cannot use. The agent's log has all of them.
-//
-// It requires Nomad 2.0.3 or later (ErrUnsupported) and the ACL capability agent:write.
-//
-// Endpoint: PUT /v1/agent/reload
-func (a *Agent) Reload(ctx context.Context) error {
-	_, err := a.caller.do(ctx, a.caller.newRequest(reloadEndpoint, nil), nil)
-	return err
-}
-
-// Target selects the agent that a request is about. The zero Target is the agent that receives the request.
-type Target struct {
-	key, id string
-}
-
-// OnServer selects a server by its full name, such as server-1.global, or by its ID. The name "leader" selects the leader.
-func OnServer(name string) Target { return Target{"server_id", strings.TrimSpace(name)} }
-
-// OnNode selects a client agent by the full ID of its node.
-func OnNode(id string) Target { return Target{"node_id", strings.TrimSpace(id)} }
-
-// String returns the target, such as "server server-1.global".
-func (t Target) String() string {
-	switch t.key {
-	case "server_id":
-		return "server " + show.Line(t.id)
-	case "node_id":
-		return "node " + show.Line(t.id)
-	}
-	return "this agent"
-}
-
-// MarshalText returns what String returns.
-func (t Target) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
-
-// addTo sets the target in a query.
-func (t Target) addTo(call string, query url.Values) error {
-	if t.key == "" {
-		return nil
-	}
-	if t.id == "" {
-		return invalidArgument(call, "Target: the %s is empty: want the name or ID of a server, or the ID of a node", t.key)
-	}
-	query.Set(t.key, t.id)
-	return nil
 }

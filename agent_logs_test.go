@@ -1,11 +1,12 @@
 package nomad_test
 
 import (
-	"encoding/json"
-	"slices"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -13,30 +14,6 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
 )
-
-// TestEntriesWithLocation reads entries as agents with log_include_location write them: the file and line are the field
-// @caller, in text as in JSON.
-func TestEntriesWithLocation(t *testing.T) {
-	wire := frame(`2026-11-26T00:50:51.618Z [DEBUG] agent/http.go:747: http: request complete: method=GET path=/v1/regions` + "\n" +
-		`ноя 26 01:50:51 host nomad[12]:     2026-11-26T01:50:51.618+0100 [WARN]  go-hclog@v1.6.3/stdlog.go:58: nomad: memberlist: slow` + "\n" +
-		`{"@caller":"/src/agent/http.go:747","@level":"debug","@message":"request complete","@module":"http","@timestamp":"2026-11-26T00:50:51.618000Z","n":1}` + "\n" +
-		`2026-11-26T00:50:51.618Z [ERROR] agent: cannot parse a.go:1: nothing` + "\n")
-	stream, err := newClient(t, logOf(wire)).Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true})
-	require.NoError(t, err)
-	var entries []nomad.LogEntry
-	for entry, err := range stream.Entries() {
-		require.NoError(t, err)
-		assert.Equal(t, 618, entry.Time.Nanosecond()/1e6)
-		entry.Time = time.Time{}
-		entries = append(entries, entry)
-	}
-	assert.Equal(t, []nomad.LogEntry{
-		{Level: nomad.LevelDebug, Module: "http", Message: "request complete: method=GET path=/v1/regions", Fields: map[string]any{"@caller": "agent/http.go:747"}},
-		{Level: nomad.LevelWarn, Module: "nomad", Message: "memberlist: slow", Fields: map[string]any{"@caller": "go-hclog@v1.6.3/stdlog.go:58"}},
-		{Level: nomad.LevelDebug, Module: "http", Message: "request complete", Fields: map[string]any{"@caller": "/src/agent/http.go:747", "n": json.Number("1")}},
-		{Level: nomad.LevelError, Module: "agent", Message: "cannot parse a.go:1: nothing"},
-	}, entries)
-}
 
 // BenchmarkEntries reads a log file of an agent.
 func BenchmarkEntries(b *testing.B) {
@@ -59,33 +36,6 @@ func BenchmarkEntries(b *testing.B) {
 	}
 }
 
-// TestWholeEntries reads an entry that is longer than 64 KiB, and a log file in which a power failure has left zeros.
-func TestWholeEntries(t *testing.T) {
-	long, zeros := strings.Repeat("x", 300<<10), strings.Repeat("\x00", 100<<10)
-	entry := "2026-01-02T15:04:05.000Z [INFO]  http: "
-	log := frame(entry+long[:200<<10]) + frame(long[200<<10:]+"\n\n"+entry+"b"+zeros[:50<<10]) + frame(zeros[50<<10:]+entry+"c\n"+zeros+"\n"+entry+"d")
-	stream, err := newClient(t, logOf(log)).Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true})
-	require.NoError(t, err)
-	var got []string
-	for e, err := range stream.Entries() {
-		require.NoError(t, err)
-		assert.Equal(t, e.Message == "", e.Level == "")
-		got = append(got, e.Message)
-	}
-	assert.True(t, slices.Equal([]string{long, "", "b", "c", "d"}, got), "%d entries", len(got))
-}
-
-// TestContinues has lines of a log file and of a journal.
-func TestContinues(t *testing.T) {
-	for line, want := range map[string]bool{
-		"": true, "  | a": true, "\tmain.go:7 +0x1d": true, "panic: x": false, "goroutine 1 [running]:": false,
-		"Jan 02 15:04:05 host nomad[1]:   | a": true, "Jan 02 15:04:05 host nomad[1]: ": true, "Jan 02 15:04:05 host nomad[1]: panic: x [y]:  z": false,
-	} {
-		assert.Equal(t, want, nomad.LogEntry{Message: line}.Continues(), line)
-	}
-	assert.False(t, nomad.LogEntry{Level: nomad.LevelInfo}.Continues())
-}
-
 // TestLogOfARegionThatDoesNotKnowTheToken has the agent itself accept the token. The other region ends the log without a word.
 func TestLogOfARegionThatDoesNotKnowTheToken(t *testing.T) {
 	agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu"))).Agent("server-1")
@@ -98,11 +48,115 @@ func TestLogOfARegionThatDoesNotKnowTheToken(t *testing.T) {
 	}
 }
 
-func TestLogLevelIncludes(t *testing.T) {
-	assert.True(t, nomad.LevelInfo.Includes(nomad.LevelInfo))
-	assert.True(t, nomad.LevelTrace.Includes(nomad.LevelError))
-	assert.False(t, nomad.LevelWarn.Includes(nomad.LevelInfo))
-	assert.False(t, nomad.LogLevel("off").Includes(nomad.LevelError))
-	assert.False(t, nomad.LogLevel("").Includes(nomad.LevelError))
-	assert.False(t, nomad.LevelTrace.Includes("INFO"))
+// TestStoredLogs exports logs as agents do that cannot send them.
+func TestStoredLogs(t *testing.T) {
+	self := `{"config":{},"member":{"Name":"a.global","Status":"alive","Tags":{"id":"1234"}},"stats":{"nomad":{"leader":"true"}}}`
+	for name, row := range map[string]struct {
+		log    string
+		target nomad.Target
+		want   error
+	}{
+		"a log":                              {frame("a\n"), nomad.Target{}, nil},
+		"the agent cannot read it":           {"", nomad.Target{}, nomad.ErrInvalidResponse},
+		"the live log of another server":     {frame("live\n"), nomad.OnServer("b.global"), nomad.ErrUnsupported},
+		"its own, by its name":               {frame("a\n"), nomad.OnServer("a.global"), nil},
+		"its own, by its ID":                 {frame("a\n"), nomad.OnServer("1234"), nil},
+		"its own, as the leader":             {frame("a\n"), nomad.OnServer("leader"), nil},
+		"a node whose journal begins slowly": {"{}" + frame("a\n"), nomad.OnNode("id"), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			client := newClient(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				text := self
+				if r.URL.Path == "/v1/agent/monitor/export" {
+					text = row.log
+				}
+				io.WriteString(w, text)
+			}))
+			logs, err := client.Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true, Target: row.target})
+			assert.ErrorIs(t, err, row.want)
+			if err == nil {
+				text, err := io.ReadAll(logs)
+				assert.NoError(t, err)
+				assert.Equal(t, "a\n", string(text))
+				logs.Close()
+			}
+		})
+	}
+}
+
+// TestLeaderOfAnotherRegion asks for the log of a leader. An agent knows only that of its own region.
+func TestLeaderOfAnotherRegion(t *testing.T) {
+	agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.URL.Path == "/v1/agent/monitor":
+			io.WriteString(w, frame("a\n"))
+		case r.URL.Path == "/v1/agent/self":
+			io.WriteString(w, `{"config":{},"member":{"Name":"a.global","Status":"alive"},"stats":{}}`)
+		case r.URL.Query().Get("region") == "europe":
+			io.WriteString(w, `"10.1.0.1:4647"`)
+		default:
+			io.WriteString(w, `"10.0.0.1:4647"`)
+		}
+	})
+	for region, want := range map[string]error{"": nil, "global": nil, "europe": nomad.ErrInvalidArgument} {
+		logs, err := newClient(t, agent, nomad.WithRegion(region)).Agent.Monitor(t.Context(), nomad.MonitorOptions{Target: nomad.OnServer("leader")})
+		assert.ErrorIs(t, err, want, region)
+		if err == nil {
+			logs.Close()
+		}
+	}
+}
+
+// TestLogOfAServerThroughANode asks a client agent for the log of a server. It would send its own.
+func TestLogOfAServerThroughANode(t *testing.T) {
+	client := newClient(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/agent/self" {
+			io.WriteString(w, `{"config":{},"member":{"Addr":null,"Name":"","Status":"none","Tags":null},"stats":{}}`)
+			return
+		}
+		io.WriteString(w, frame("of the node\n"))
+	}))
+	for _, name := range []string{"a.global", "leader", "nobody"} {
+		_, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{Target: nomad.OnServer(name)})
+		assert.ErrorIs(t, err, nomad.ErrServerOnly)
+		_, err = client.Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true, Target: nomad.OnServer(name)})
+		assert.ErrorIs(t, err, nomad.ErrUnsupported)
+	}
+}
+
+// TestLogOfANodeElsewhere asks for the log of a node. Agents look for it in their own region, whatever the request says.
+func TestLogOfANodeElsewhere(t *testing.T) {
+	agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case strings.HasPrefix(r.URL.Path, "/v1/agent/monitor"):
+			http.Error(w, `RPC Error:: 404,Unknown node "1234"`, http.StatusInternalServerError)
+		case r.URL.Query().Get("region") == "europe":
+			io.WriteString(w, `"10.1.0.1:4647"`)
+		default:
+			io.WriteString(w, `"10.0.0.1:4647"`)
+		}
+	})
+	for region, want := range map[string]error{"": nomad.ErrNotFound, "global": nomad.ErrNotFound, "europe": nomad.ErrUnsupported} {
+		client := newClient(t, agent, nomad.WithRegion(region))
+		_, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{Target: nomad.OnNode("1234")})
+		assert.ErrorIs(t, err, want, region)
+		_, err = client.Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true, Target: nomad.OnNode("1234")})
+		assert.ErrorIs(t, err, want, region)
+	}
+}
+
+// TestLogWithNewToken opens a log with a token that is replaced at that moment. Agents respond with an empty log.
+func TestLogWithNewToken(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(path, []byte("old-token"), 0o600))
+	client := newClient(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Nomad-Token") == "new-token" {
+			io.WriteString(w, frame("a\n"))
+			return
+		}
+		assert.NoError(t, os.WriteFile(path, []byte("new-token"), 0o600))
+	}), nomad.WithTokenFile(path))
+	logs, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+	require.NoError(t, err)
+	logs.Close()
 }

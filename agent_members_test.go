@@ -41,3 +41,23 @@ func ExampleDiffMembers() {
 	fmt.Println(nomad.DiffMembers(before, after))
 	// Output: [Status Tags.build]
 }
+
+// TestIsLeader compares what Raft compares: the gossip address with the RPC port, whatever address the server advertises.
+func TestIsLeader(t *testing.T) {
+	m := nomad.Member{Addr: netip.MustParseAddr("10.0.0.1"), Port: 4648, Tags: map[string]string{"rpc_addr": "192.168.0.1", "port": "4647"}}
+	assert.True(t, m.IsLeader("10.0.0.1:4647"))
+	assert.False(t, m.IsLeader("192.168.0.1:4647"))
+	assert.False(t, m.IsLeader("10.0.0.1:4648"))
+	assert.False(t, nomad.Member{}.IsLeader(""))
+	m.Addr = netip.MustParseAddr("fd00::1")
+	assert.True(t, m.IsLeader("[fd00::1]:4647"))
+	for status, want := range map[nomad.MemberStatus]bool{nomad.StatusAlive: true, nomad.StatusLeaving: true, nomad.StatusLeft: false, nomad.StatusFailed: false} {
+		m.Status = status // the old name of a server that was renamed stays as failed or left, with the same address
+		assert.Equal(t, want, m.IsLeader("[fd00::1]:4647"), status)
+	}
+}
+
+func TestSerfAddr(t *testing.T) {
+	assert.Equal(t, "[fd00::1]:4648", nomad.Member{Addr: netip.MustParseAddr("fd00::1"), Port: 4648}.SerfAddr().String())
+	assert.False(t, nomad.Member{Port: 4648}.SerfAddr().IsValid())
+}

@@ -328,3 +328,10 @@ func TestStats(t *testing.T) {
 	assert.False(t, known)
 	assert.Empty(t, agentstats.Stats(nil).KnownServers())
 }
+
+// TestNameOfAnAgent prints an agent whose configuration has no name.
+func TestNameOfAnAgent(t *testing.T) {
+	var self nomad.Self
+	require.NoError(t, json.Unmarshal([]byte(`{"config":{"Region":"eu"},"member":{"Name":"host-1.eu","Status":"alive"},"stats":{}}`), &self))
+	assert.Contains(t, self.String(), "host-1.eu ")
+}

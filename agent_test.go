@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -199,12 +200,19 @@ func TestFormerNames(t *testing.T) {
 	assert.Equal(t, nomad.RemoveFromMembers(), nomad.Prune())
 }
 
-func TestSerfAddr(t *testing.T) {
-	assert.Equal(t, "[fd00::1]:4648", nomad.Member{Addr: netip.MustParseAddr("fd00::1"), Port: 4648}.SerfAddr().String())
-	assert.False(t, nomad.Member{Port: 4648}.SerfAddr().IsValid())
-}
-
 // TestZeroValues prints services that have no Client.
 func TestZeroValues(t *testing.T) {
 	assert.Equal(t, "nomad.Agent() nomad.Status()", fmt.Sprint(nomad.Agent{}, nomad.Status{}))
+}
+
+// TestJoinWaitsForEachAddress joins two addresses of which the first does not respond for 30 s.
+func TestJoinWaitsForEachAddress(t *testing.T) {
+	agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(31 * time.Second)
+		io.WriteString(w, `{"error":"","num_joined":1}`)
+	})
+	inBubble(t, "one is silent", agent, func(t *testing.T, client *nomad.Client) {
+		_, err := client.Agent.Join(t.Context(), "127.0.0.1:1", "127.0.0.1:2")
+		assert.NoError(t, err)
+	})
 }

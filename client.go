@@ -62,7 +62,7 @@ func newClient(c *caller) *Client { return &Client{Agent: &Agent{c}, Status: &St
 // WithDiscovery.
 func (c *Client) With(opts ...Option) (*Client, error) {
 	s := *c.settings
-	s.header, s.reconnects = s.header.Clone(), ""
+	s.header, s.connectionOptions = s.header.Clone(), nil
 	if err := s.apply(opts); err != nil {
 		return nil, err
 	}
@@ -70,10 +70,10 @@ func (c *Client) With(opts ...Option) (*Client, error) {
 		s.discovery = nil // a copy for one agent must not answer for another one
 	}
 	if s.socket != c.socket {
-		s.reconnects = "WithAddress to or from a unix socket"
+		s.connectionOptions = append(s.connectionOptions, "WithAddress to or from a unix socket")
 	}
-	if s.reconnects != "" {
-		return nil, invalidArgument(s.reconnects, "it takes effect when connections are made: use NewClient")
+	if n := len(s.connectionOptions); n > 0 {
+		return nil, invalidArgument(s.connectionOptions[n-1], "it takes effect when connections are made: use NewClient")
 	}
 	derived := newClient(c.with(&s))
 	derived.shared = true

@@ -11,7 +11,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -19,7 +18,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-	"unicode"
 
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/secret"
@@ -388,32 +386,4 @@ func tokenOf(text string) (string, error) {
 		return "", errors.New("want the secret ID of a token" + is)
 	}
 	return token, checkValue(token)
-}
-
-// tokenIn returns the token in a header, and the value that it stands in. X-Nomad-Token counts more than Authorization, as for agents. A
-// program can set names that are not canonical.
-func tokenIn(header http.Header) (value *string, token string) {
-	for name, values := range header {
-		for i := range values {
-			text := strings.TrimSpace(values[i])
-			scheme, credentials, _ := strings.Cut(text, " ")
-			switch {
-			case strings.EqualFold(name, "X-Nomad-Token") && text != "":
-				return &values[i], text
-			case strings.EqualFold(name, "Authorization") && strings.EqualFold(scheme, "Bearer"):
-				value, token = &values[i], credentials
-			}
-		}
-	}
-	return value, token
-}
-
-// checkValue refuses what a header cannot carry, such as a line break.
-func checkValue(values ...string) error {
-	for _, value := range values {
-		if strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }) {
-			return errors.New("the value has a character that a header cannot carry")
-		}
-	}
-	return nil
 }

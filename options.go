@@ -1,7 +1,6 @@
 package nomad
 
 import (
-	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -9,12 +8,8 @@ import (
 	"math"
 	"net/http"
 	"net/url"
-	"os"
-	"path/filepath"
-	"regexp"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -58,7 +53,8 @@ type settings struct {
 	httpClient *http.Client
 	wrappers   []func(http.RoundTripper) http.RoundTripper
 	maxConns   int
-	reconnects string // the name of the last of these options that was given
+
+	connectionOptions []string // the names of the options that have set any of these, which a copy of a Client cannot have
 }
 
 // apply applies options and reports every one that fails.
@@ -115,34 +111,6 @@ func (s *settings) hasNewToken(refused string) bool {
 func (s *settings) warn(why error) {
 	s.logger.Warn("nomad: a file cannot be used, what it held before stays", "error", why.Error())
 }
-
-// isToken matches the names of headers and of methods (RFC 9110).
-var isToken = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
-
-// reservedHeaders are those that an option or the connection sets.
-var reservedHeaders = map[string]string{
-	"X-Nomad-Token":     "use WithToken or WithTokenFile",
-	"User-Agent":        "use WithUserAgent",
-	"Accept-Encoding":   "use WithCompression",
-	"Host":              "it is set from the address",
-	"Content-Length":    "it belongs to the connection",
-	"Transfer-Encoding": "it belongs to the connection",
-	"Connection":        "it belongs to the connection",
-	"Upgrade":           "it belongs to the connection",
-}
-
-// checkHeader refuses a header that a program cannot set.
-func checkHeader(name string, values ...string) error {
-	if !isToken.MatchString(name) {
-		return errors.New("not the name of a header")
-	}
-	if why := reservedHeaders[name]; why != "" {
-		return errors.New(why)
-	}
-	return checkValue(values...)
-}
-
-const addressForms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
 
 // WithAddress sets the address of the agent: http://host:port, https://host:port, unix:///path/to/socket or host:port. For
 // host:port the scheme is https if TLS is configured, and http otherwise. An address can have a path, such as https://proxy/nomad.
@@ -230,82 +198,6 @@ func (s *settings) setAddresses(texts ...string) error {
 	}
 	s.addresses, s.socket = urls, ""
 	return nil
-}
-
-// addressOfSocket returns the path in an address such as unix:///path/to/socket, or "" for any other address.
-func addressOfSocket(address string) string {
-	path, isSocket := strings.CutPrefix(strings.TrimSpace(address), "unix://")
-	if !isSocket || !filepath.IsAbs(path) {
-		return ""
-	}
-	return path
-}
-
-// parseAddress returns the URL of an agent. It has no scheme if the address has none.
-func parseAddress(address string) (*url.URL, error) {
-	text, hasScheme := address, strings.Contains(address, "://")
-	if !hasScheme {
-		text = "http://" + strings.ReplaceAll(address, "%", "%25") // of an IPv6 zone
-	}
-	u, err := url.Parse(text)
-	if err == nil {
-		_, err = url.Parse(u.String()) // each request does so, and refuses some zones then
-	}
-	switch { // what stands where the port is may be a password, so it is not repeated
-	case strings.Contains(address, "@"):
-		return nil, errors.New("the address has a user or password in it: use WithBasicAuth or NOMAD_HTTP_AUTH")
-	case err != nil && strings.Contains(err.Error(), "invalid port"), err == nil && !isPort(u.Port()):
-		return nil, errors.New("the port is not a number from 1 to 65535: " + addressForms)
-	case err != nil, u.Hostname() == "", !hasScheme && u.Port() == "", u.Scheme != "http" && u.Scheme != "https":
-		return nil, fmt.Errorf("%q: %s", address, addressForms)
-	case u.RawQuery != "" || u.Fragment != "":
-		return nil, fmt.Errorf("%q: an address has no query or fragment", address)
-	}
-	path := strings.TrimRight(cmp.Or(u.RawPath, u.EscapedPath()), "/")
-	if strings.HasSuffix(path, "/v1") || strings.HasSuffix(path, "/v1/agent") {
-		return nil, fmt.Errorf("%q: leave out /v1, requests add it", address)
-	}
-	if path != "" {
-		if path, err = escapePath(path); err != nil {
-			return nil, fmt.Errorf("%q: the path: %w", address, err)
-		}
-	}
-	if !hasScheme {
-		u.Scheme = "" // until all options are applied
-	}
-	u.Host = strings.TrimSuffix(u.Host, ":") // as http.NewRequest does it
-	u.RawPath = path
-	u.Path, _ = url.PathUnescape(path)
-	return u, nil
-}
-
-// isPort reports whether a URL can have the port. An empty one stands for the default of the scheme.
-func isPort(port string) bool {
-	n, err := strconv.ParseUint(port, 10, 16)
-	return port == "" || err == nil && n > 0
-}
-
-// escapePath returns a path as it is in a URL, whether all, a part or nothing of it is escaped. It refuses a path that
-// would reach something else than it says: an agent takes /v1/var/a//b for /v1/var/a/b, and /v1/var/a/../b for /v1/var/b.
-func escapePath(path string) (string, error) {
-	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") {
-		return "", errors.New("want one such as /v1/jobs")
-	}
-	if strings.ContainsAny(path, "?#") {
-		return "", errors.New("it has a query or fragment in it: use Query, and %3F and %23 in a name")
-	}
-	if strings.Contains(path, "//") {
-		return "", errors.New("it has // in it: use %2F for a slash in a name, as url.PathEscape does")
-	}
-	parts := strings.Split(path, "/")
-	for i, part := range parts {
-		name, err := url.PathUnescape(part)
-		if err != nil || name == "." || name == ".." {
-			return "", errors.New("it has . or .. or an invalid escape in it")
-		}
-		parts[i] = url.PathEscape(name)
-	}
-	return strings.Join(parts, "/"), nil
 }
 
 // WithToken sets the ACL token: the secret ID of a token, or a workload identity. An empty one stands for no token.
@@ -416,7 +308,8 @@ func WithTLS(t TLS) Option {
 		*text = strings.TrimSpace(*text)
 	}
 	return func(s *settings) error {
-		s.tls, s.tlsConfig, s.reconnects = &t, nil, "WithTLS"
+		s.tls, s.tlsConfig = &t, nil
+		s.connectionOptions = append(s.connectionOptions, "WithTLS")
 		_, err := t.read(certificates{})
 		return named("WithTLS", err)
 	}
@@ -434,7 +327,8 @@ func WithTLSConfig(config *tls.Config) Option {
 		if config == nil {
 			return errors.New("WithTLSConfig: the configuration is nil")
 		}
-		s.tls, s.tlsConfig, s.reconnects = nil, config.Clone(), "WithTLSConfig"
+		s.tls, s.tlsConfig = nil, config.Clone()
+		s.connectionOptions = append(s.connectionOptions, "WithTLSConfig")
 		return nil
 	}
 }
@@ -446,7 +340,8 @@ func WithHTTPClient(client *http.Client) Option {
 		if client == nil {
 			return errors.New("WithHTTPClient: the client is nil")
 		}
-		s.httpClient, s.reconnects = client, "WithHTTPClient"
+		s.httpClient = client
+		s.connectionOptions = append(s.connectionOptions, "WithHTTPClient")
 		return nil
 	}
 }
@@ -458,7 +353,8 @@ func WithTransport(wrap func(http.RoundTripper) http.RoundTripper) Option {
 		if wrap == nil {
 			return errors.New("WithTransport: the function is nil")
 		}
-		s.wrappers, s.reconnects = append(slices.Clip(s.wrappers), wrap), "WithTransport"
+		s.wrappers = append(slices.Clip(s.wrappers), wrap)
+		s.connectionOptions = append(s.connectionOptions, "WithTransport")
 		return nil
 	}
 }
@@ -485,7 +381,8 @@ func WithMaxConns(n int) Option {
 		if n < 1 {
 			return fmt.Errorf("WithMaxConns(%d): want at least 1", n)
 		}
-		s.maxConns, s.reconnects = n, "WithMaxConns"
+		s.maxConns = n
+		s.connectionOptions = append(s.connectionOptions, "WithMaxConns")
 		return nil
 	}
 }
@@ -537,89 +434,6 @@ func WithLogger(logger *slog.Logger) Option {
 		s.logger = logger
 		return nil
 	}
-}
-
-// FromEnvironment configures the Client from the variables that the nomad command reads. Empty variables change nothing.
-//
-//   - NOMAD_ADDR, the address of the agent, or several separated by commas as for WithAddresses
-//   - NOMAD_TOKEN, NOMAD_REGION and NOMAD_NAMESPACE
-//   - NOMAD_HTTP_AUTH, the user and password for a proxy, as user:password
-//   - NOMAD_CACERT, or NOMAD_CAPATH if that is not set, NOMAD_CLIENT_CERT, NOMAD_CLIENT_KEY, NOMAD_TLS_SERVER_NAME and
-//     NOMAD_SKIP_VERIFY, for TLS
-//
-// In a task that has a workload identity and no NOMAD_ADDR, it uses the socket of the task API: NOMAD_UNIX_ADDR, or before Nomad 1.10.3
-// ${NOMAD_SECRETS_DIR}/api.sock.
-func FromEnvironment() Option {
-	valueOf := func(name string) string { return strings.TrimSpace(os.Getenv(name)) }
-	return func(s *settings) error {
-		var errs []error
-		set := func(name string, apply func(value string) error) {
-			if valueOf(name) != "" {
-				errs = append(errs, named(name, apply(os.Getenv(name))))
-			}
-		}
-		setSocket := func(path string) error {
-			return s.setAddresses("unix://" + strings.TrimPrefix(strings.TrimSpace(path), "unix://"))
-		}
-		switch socket := taskSocket(valueOf("NOMAD_SECRETS_DIR"), valueOf("NOMAD_TOKEN")); {
-		case valueOf("NOMAD_ADDR") != "":
-			set("NOMAD_ADDR", func(list string) error { return s.setAddresses(list) })
-		case valueOf("NOMAD_UNIX_ADDR") != "":
-			set("NOMAD_UNIX_ADDR", setSocket)
-		case socket != "":
-			errs = append(errs, named("NOMAD_SECRETS_DIR", setSocket(socket)))
-		}
-		set("NOMAD_TOKEN", func(token string) error {
-			err := s.setToken(token)
-			s.environment = s.token
-			return err
-		})
-		set("NOMAD_REGION", func(region string) error { return WithRegion(region)(s) })
-		set("NOMAD_NAMESPACE", func(namespace string) error { return WithNamespace(namespace)(s) })
-		set("NOMAD_HTTP_AUTH", func(auth string) error {
-			user, password, _ := strings.Cut(auth, ":")
-			return s.setBasicAuth(user, password)
-		})
-		t := TLS{
-			CAFile: valueOf("NOMAD_CACERT"), CertFile: valueOf("NOMAD_CLIENT_CERT"), KeyFile: valueOf("NOMAD_CLIENT_KEY"),
-			ServerName: valueOf("NOMAD_TLS_SERVER_NAME"), subfolders: true,
-		}
-		if t.CAFile == "" { // as for the nomad command
-			t.CADir = valueOf("NOMAD_CAPATH")
-		}
-		skip, hasTLS := valueOf("NOMAD_SKIP_VERIFY"), s.tls != nil || s.tlsConfig != nil
-		if skip != "" {
-			var err error
-			if t.SkipVerify, err = strconv.ParseBool(skip); err != nil {
-				errs = append(errs, fmt.Errorf("NOMAD_SKIP_VERIFY: %q is neither true nor false", skip))
-			}
-		}
-		if t.hasFiles() || t.ServerName != "" || t.SkipVerify || skip != "" && hasTLS { // false alone is no reason for https
-			s.tls, s.tlsConfig, s.reconnects = &t, nil, "FromEnvironment with TLS variables"
-			_, err := t.read(certificates{})
-			if field := (*namedError)(nil); errors.As(err, &field) {
-				err = named(tlsVariables[field.name], field.err)
-			}
-			errs = append(errs, err)
-		}
-		return errors.Join(errs...)
-	}
-}
-
-// tlsVariables are the variables by the field of TLS that they set.
-var tlsVariables = map[string]string{"CAFile": "NOMAD_CACERT", "CADir": "NOMAD_CAPATH", "CertFile": "NOMAD_CLIENT_CERT", "KeyFile": "NOMAD_CLIENT_KEY"}
-
-// taskSocket returns the socket of the task API if this program is a task that has a token for it. Nomad 1.5 and later have the API, and
-// only since 1.10.3 is there a variable for its address.
-func taskSocket(secretsDir, token string) string {
-	isFile := func(name string) bool {
-		_, err := os.Stat(filepath.Join(secretsDir, name))
-		return err == nil
-	}
-	if secretsDir == "" || !isFile("api.sock") || token == "" && !isFile("nomad_token") {
-		return ""
-	}
-	return filepath.Join(secretsDir, "api.sock")
 }
 
 // userAgent has the name of this library and, if the program was built with modules, its version.

@@ -455,65 +455,6 @@ func TestOutageBehindAuthentication(t *testing.T) {
 	})
 }
 
-// TestIdempotencyToken has changes whose first attempt ends with an unknown outcome. Only a dispatch with a token is sent again, and not at once.
-func TestIdempotencyToken(t *testing.T) {
-	for _, row := range []struct {
-		target     string
-		isRepeated bool
-	}{
-		{"/v1/job/pay/dispatch?idempotency_token=a", true},
-		{"/v1/job/pay/dispatch/payload?idempotency_token=a", true},
-		{"/v1/job/pay/dispatch?idempotency_token=", false},
-		{"/v1/job/pay/dispatch", false},
-		{"/v1/job/pay/scale?idempotency_token=a", false},
-	} {
-		for _, addresses := range []int{1, 3} {
-			synctest.Test(t, func(t *testing.T) {
-				cluster := nomadtest.New(t, nomadtest.Servers(3))
-				client := cluster.Client("server-1", nomad.WithAddresses(urlsOf(cluster)[:addresses]...))
-				path, _, _ := strings.Cut(row.target, "?")
-				var attempts []time.Time
-				for _, agent := range cluster.Agents() {
-					agent.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
-						attempts = append(attempts, time.Now())
-						w.Header().Set("X-Nomad-Index", "7")
-						if len(attempts) == 1 {
-							w.WriteHeader(http.StatusBadGateway)
-						}
-					}, nomadtest.On(path))
-				}
-				res, err := client.HTTPClient().Post(client.Address()+row.target, "application/json", strings.NewReader("{}"))
-				require.NoError(t, err)
-				res.Body.Close()
-				if !row.isRepeated {
-					assert.Len(t, attempts, 1, row.target)
-					return
-				}
-				assert.Equal(t, http.StatusOK, res.StatusCode, row.target)
-				require.Len(t, attempts, 2, row.target)
-				assert.GreaterOrEqual(t, attempts[1].Sub(attempts[0]), 5*time.Second)
-			})
-		}
-	}
-}
-
-// TestIdempotencyTokenAtHungAgent has a dispatch that waits for an agent which is left.
-func TestIdempotencyTokenAtHungAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster, client := three(t)
-		_, err := client.Status.Leader(t.Context())
-		require.NoError(t, err)
-		cluster.Agent("server-1").Inject(nomadtest.Stall())
-		cluster.Agent("server-2").Inject(nomadtest.Status(200, `{"DispatchedJobID":"pay/1"}`), nomadtest.On("/v1/job/pay/dispatch"))
-		dispatch := &nomad.Request{Method: "PUT", Path: "/v1/job/pay/dispatch", Query: url.Values{"idempotency_token": {"a"}}, Body: struct{}{}}
-		dispatch.Idempotent = true // which does not shorten the pause
-		began := time.Now()
-		_, err = client.Do(t.Context(), dispatch, nil)
-		require.NoError(t, err)
-		assert.Greater(t, time.Since(began), 8*time.Second, "3 s until the agent is left, and 5 s of pause")
-	})
-}
-
 // TestLostConnectionNeedsNoCheck has a read whose connection is lost once.
 func TestLostConnectionNeedsNoCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

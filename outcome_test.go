@@ -169,3 +169,40 @@ func TestOutcomeOfLentRetry(t *testing.T) {
 		assert.EqualValues(t, 2, requests.Load())
 	})
 }
+
+// TestUnknownResult has changes whose result nobody can know, and one that was surely not made.
+func TestUnknownResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t)
+		client, agent := cluster.Client("server-1"), cluster.Agent("server-1")
+		put := func() error {
+			_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/jobs"}, nil)
+			return err
+		}
+		for _, fault := range []nomadtest.Fault{nomadtest.Stall(), nomadtest.Reset()} {
+			injected := agent.Inject(fault)
+			assert.ErrorContains(t, put(), "it is unknown whether the agent has acted on the request")
+			_, err := client.Agent.Members(t.Context())
+			assert.NotContains(t, err.Error(), "unknown")
+			injected.Remove()
+		}
+		agent.Stop()
+		assert.NotContains(t, put().Error(), "unknown")
+	})
+}
+
+// TestUnknownResultOfOthers has other code send a change without a time limit to a server that hangs.
+func TestUnknownResultOfOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := cluster.Client("server-1", nomad.WithAddresses(urlsOf(cluster)...))
+		_, err := client.Status.Leader(t.Context())
+		require.NoError(t, err)
+		cluster.Agent("server-1").Inject(nomadtest.Stall())
+		began := time.Now()
+		_, err = client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader("{}"))
+		assert.ErrorContains(t, err, "it is unknown whether the agent has acted on the request")
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.Equal(t, nomad.DefaultTimeout, time.Since(began))
+	})
+}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -198,69 +197,6 @@ func (r *request) newBody() (io.ReadCloser, error) {
 	return nil, nil
 }
 
-// readJob finds out which namespace and region a request with a job is for: those of the job, or else the Client's. Agents look at the query first, and
-// would take the Client's for those of the request.
-func (r *request) readJob(ctx context.Context) error {
-	if r.namespace+r.region == "" || !r.hasJob() {
-		return nil
-	}
-	body, err := r.newBody()
-	if body == nil || err != nil {
-		return err
-	}
-	text, err := readAll(ctx, body)
-	if err != nil {
-		return err
-	}
-	r.setBody(text)
-	var sent struct {
-		Job struct{ Namespace, Region string }
-	}
-	_ = json.Unmarshal(text, &sent) // a body that is not a job names no region
-	// The official client's Job.Canonicalize fills in these two names, so they are no wish.
-	if sent.Job.Namespace != "default" {
-		r.namespace = cmp.Or(sent.Job.Namespace, r.namespace)
-	}
-	if sent.Job.Region != "global" {
-		r.region = cmp.Or(sent.Job.Region, r.region)
-	}
-	return nil
-}
-
-// jobAction matches the changes below /v1/job/ID that have no job in their body. An ID can have slashes, so agents too tell them by their end.
-var jobAction = regexp.MustCompile(`^/v1/job/.+/(dispatch(/payload)?|evaluate|periodic/force|revert|stable|scale|action|tag)$`)
-
-// hasJob reports whether the request registers or plans a job.
-func (r *request) hasJob() bool {
-	if r.endpoint.method != http.MethodPut && r.endpoint.method != http.MethodPost {
-		return false
-	}
-	return r.path == "/v1/jobs" || strings.HasPrefix(r.path, "/v1/job/") && !jobAction.MatchString(r.path)
-}
-
-// readAll reads a body until it or the context ends. It does not wait for a Read that goes on after that, as package http does not either: closing some
-// readers, such as a terminal, ends no Read, and others cannot be closed.
-func readAll(ctx context.Context, body io.ReadCloser) ([]byte, error) {
-	var text []byte
-	read := make(chan error, 1)
-	go func() {
-		var err error
-		text, err = io.ReadAll(body)
-		body.Close()
-		read <- err
-	}()
-	select {
-	case err := <-read:
-		if err != nil {
-			return nil, fmt.Errorf("the body cannot be read: %w", err)
-		}
-		return text, nil
-	case <-ctx.Done():
-		body.Close()
-		return nil, causeOf(ctx)
-	}
-}
-
 // setDeadline sets when there is no time left to send the request again: after the limit of WithTimeout, or with the context. A blocking query has its wait on
 // top, because a retry does not wait again. A profile has not: a retry would need all of its duration.
 func (r *request) setDeadline(ctx context.Context) {
@@ -431,25 +367,4 @@ func (r *request) clean(text string) string {
 		secrets = append(secrets, secretsOf(r.template.Header)...)
 	}
 	return show.Message(show.Redact(text, secrets...), maxMessage)
-}
-
-// secretsOf returns what of headers must not appear in an error: their values, and the words in these, such as the token
-// after Bearer and each part of a Cookie.
-func secretsOf(header http.Header) (secrets []string) {
-	for name, values := range header {
-		switch name {
-		case "User-Agent", "Accept-Encoding", "Content-Type":
-			continue
-		}
-		for _, value := range values {
-			parts := strings.FieldsFunc(value, func(r rune) bool { return r == ' ' || r == ';' })
-			for _, part := range append(parts, value) {
-				if len(part) >= 6 { // a shorter one would remove words from every message
-					secrets = append(secrets, part)
-				}
-			}
-		}
-	}
-	_, password, _ := (&http.Request{Header: header}).BasicAuth()
-	return append(secrets, password)
 }

@@ -9,14 +9,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"reflect"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
@@ -113,12 +108,15 @@ func (r *request) responseError(res *http.Response, text string) *APIError {
 
 // document is what agents and proxies say in JSON about a failure.
 type document struct {
-	Message        string    // of a proxy
-	Healthy        *bool     // of a cluster
-	Server, Client *struct { // of an agent
-		OK      bool
-		Message string
-	}
+	Message        string     // of a proxy
+	Healthy        *bool      // of a cluster
+	Server, Client *roleState // of an agent
+}
+
+// roleState is the health of an agent in one role.
+type roleState struct {
+	OK      bool
+	Message string
 }
 
 func documentOf(text string) (d document, err error) {
@@ -152,94 +150,6 @@ func retryAfter(header http.Header) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-var (
-	// forwarded is the message of a server that forwarded the request. It has the status of the other agent.
-	forwarded = regexp.MustCompile(`^(?:rpc error: )*RPC Error:: (\d{3}),(.*)`)
-
-	// The messages of agents, in lower case. They have several statuses, and differ between versions.
-	invalidToken  = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token`)
-	unknownTarget = regexp.MustCompile(`unknown (nomad server|node)|no path to region`)
-
-	// lostConnection has what an agent says when its connection to another agent is lost. The cause is at the end: what stands before
-	// it, such as "rpc error: failed to", also begins the messages of requests that always fail.
-	lostConnection = regexp.MustCompile(`failed to (get conn|start stream): |rpc error: (.*: )?(unexpected )?eof$|` +
-		`: (connection (refused|reset|reset by peer|write timeout)|broken pipe|i/o timeout|i/o deadline reached|keepalive timeout|no route to host|` +
-		`session shutdown|stream closed|stream reset|streams exhausted|remote end is not accepting connections)$`)
-
-	// noLeaderYet has what servers say while the leader is replaced.
-	noLeaderYet = regexp.MustCompile(`not ready to serve consistent reads|not the leader|leadership (lost|transfer)|raft is already shutdown|timed out enqueuing operation|^no servers$`)
-
-	// requiresTLS has what servers respond to a request without TLS: Go, nginx and Apache.
-	requiresTLS = regexp.MustCompile(`http request to an https server|http request was sent to https port|speaking plain http to an ssl`)
-)
-
-// meaningOf says what a response that reports a failure means, and explains it where the agent's message does not. The
-// rules come from recorded responses.
-func (ep *endpoint) meaningOf(status int, text string) (kinds []error, hint string) {
-	if m := forwarded.FindStringSubmatch(text); m != nil {
-		status, _ = strconv.Atoi(m[1])
-		text = m[2]
-	}
-	text = strings.TrimSpace(text)
-	isDenied := status == http.StatusForbidden || strings.HasSuffix(text, "Permission denied") // the error of a file has a small p
-	text = strings.ToLower(text)
-	has := func(part string) bool { return strings.Contains(text, part) }
-	means := func(hint string, kinds ...error) ([]error, string) { return kinds, hint }
-	proxy := ""
-	if strings.HasPrefix(text, "<") {
-		proxy = "this may be the page of a proxy in front of the agent, or of another server"
-	}
-	switch {
-	case status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect: // http.Client has not followed it
-		return means("the body of the request can be sent only once", ErrRedirect)
-	case status < 400, status == http.StatusConflict: // whose text can be a variable
-		return nil, ""
-	case has("invalid method") && ep.role == "client":
-		return means("this agent is not a client", ErrClientOnly)
-	case has("invalid method") && ep.role == "server", has("server only endpoint"):
-		return means("this agent is not a server", ErrServerOnly)
-	case status == http.StatusBadRequest && requiresTLS.MatchString(text):
-		return means("this agent requires an https:// address", http.ErrSchemeMismatch)
-	case has("no cluster leader"), status == http.StatusInternalServerError && strings.HasSuffix(text, "no leader"):
-		return means("", ErrNoLeader, ErrUnavailable)
-	case status == http.StatusInternalServerError && (lostConnection.MatchString(text) || noLeaderYet.MatchString(text)):
-		return means("", ErrUnavailable)
-	case status != http.StatusNotFound && invalidToken.MatchString(text):
-		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)
-	case has("server error authenticating request"):
-		return means("the workload identity has expired, or its allocation has ended", ErrPermissionDenied)
-	case status == http.StatusUnauthorized && text == "unauthorized":
-		return means("the task API requires a token, such as the workload identity in NOMAD_TOKEN", ErrPermissionDenied)
-	case status == http.StatusUnauthorized:
-		return means("a proxy in front of the agent requires a user and password: see WithBasicAuth", ErrPermissionDenied)
-	case status == http.StatusProxyAuthRequired:
-		return means("the proxy on the way to the agent requires another user or password", ErrPermissionDenied)
-	case isDenied && proxy == "" && ep.acl != "":
-		return means("it requires a valid ACL token with "+ep.acl, ErrPermissionDenied)
-	case isDenied:
-		return means(proxy, ErrPermissionDenied)
-	case status == http.StatusTooManyRequests:
-		return means(proxy, ErrTooManyRequests, ErrUnavailable)
-	case status == http.StatusRequestTimeout, status >= http.StatusBadGateway:
-		return means(proxy, ErrUnavailable)
-	case has("no path to node"): // while it restarts, or when it is down
-		return means("the servers have no connection to the node", ErrUnavailable)
-	case has("enterprise only"):
-		return means("", ErrUnsupported)
-	case status == http.StatusNotFound && text == "" && ep.since != "":
-		return means(ep.name+" requires Nomad "+ep.since+" or later", ErrUnsupported)
-	case status == http.StatusNotFound && text == "":
-		return means("this agent does not have the endpoint", ErrUnsupported)
-	case status == http.StatusNotFound, unknownTarget.MatchString(text):
-		return means(proxy, ErrNotFound)
-	case has("index error: "): // of the server's database
-		return means("an ID in the request is malformed: want the full one", ErrInvalidArgument)
-	case status == http.StatusBadRequest, status == http.StatusUnprocessableEntity, has("illegal base64"):
-		return means(proxy, ErrInvalidArgument)
-	}
-	return nil, proxy
-}
-
 // isResponse reports whether an error is a response.
 func isResponse(err error) bool { return errors.As(err, new(*APIError)) }
 
@@ -253,68 +163,4 @@ func showsOutage(err error) bool {
 func isNoPath(err error) bool {
 	response, ok := errors.AsType[*APIError](err)
 	return ok && strings.Contains(response.Message, "No path to region")
-}
-
-// decodeResponse decodes the body of a response, which was read with a limit, into out.
-func (ep *endpoint) decodeResponse(res *http.Response, body []byte, limit int64, out any) error {
-	decode := ep.decode
-	if decode == nil {
-		decode = func(body []byte, out any) error { return decodeJSON(body, out) }
-	}
-	var err error
-	if !ep.isAnyDocument {
-		err = checkValues(body, limit)
-	}
-	if err == nil {
-		err = decode(body, out)
-	}
-	if result, ok := out.(interface{ check() error }); err == nil && ok {
-		err = result.check() // whether it is the document of the endpoint
-	}
-	if err != nil {
-		return fmt.Errorf("%w: status %d, content type %q: %w", ErrInvalidResponse, res.StatusCode, res.Header.Get("Content-Type"), err)
-	}
-	return nil
-}
-
-// decodeJSON decodes a JSON value. Logs and host data hold whatever bytes a machine has, so invalid UTF-8 is replaced.
-func decodeJSON(body []byte, out any, opts ...jsonv2.Options) error {
-	if string(bytes.TrimSpace(body)) == "null" {
-		return errors.New("it is null")
-	}
-	return jsonv2.Unmarshal(body, out, append(opts, jsontext.AllowInvalidUTF8(true))...)
-}
-
-// decodeAny decodes the response to Do as encoding/json does.
-func decodeAny(body []byte, out any) error {
-	switch out := out.(type) {
-	case nil:
-		return nil
-	case *[]byte:
-		*out = bytes.Clone(body)
-		return nil
-	}
-	decoded := reflect.New(reflect.TypeOf(out).Elem()) // it replaces what out held
-	if err := json.Unmarshal(body, decoded.Interface()); err != nil {
-		return err
-	}
-	reflect.ValueOf(out).Elem().Set(decoded.Elem())
-	return nil
-}
-
-// decodeChange decodes the response to a change, which can succeed without a body, as when a variable is deleted.
-func decodeChange(body []byte, out any) error {
-	if _, isRaw := out.(*[]byte); !isRaw && len(body) == 0 {
-		body = []byte("null")
-	}
-	return decodeAny(body, out)
-}
-
-// decodeEmpty accepts an empty body. Anything else is not from the agent.
-func decodeEmpty(body []byte, _ any) error {
-	switch string(bytes.TrimSpace(body)) {
-	case "", "null", "{}":
-		return nil
-	}
-	return errors.New("want an empty response")
 }

@@ -3,6 +3,7 @@ package nomad_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"runtime"
 	"strconv"
@@ -77,4 +78,42 @@ func TestTooManyValues(t *testing.T) {
 	members, err := clientOf(t, list(`{"Name":"a.global","Tags":{"region":"global"}}`, 50_000)).Agent.Members(t.Context())
 	require.NoError(t, err)
 	assert.Len(t, members.Members, 50_000)
+}
+
+// TestResponseSize checks the size limit of plain and compressed responses.
+func TestResponseSize(t *testing.T) {
+	t.Parallel()
+	exact := `["` + strings.Repeat("a", 996) + `"]`
+	for _, test := range []struct {
+		name, encoding, body string
+		length, want         error
+	}{
+		{"at the limit", "", exact, nil, nil},
+		{"above the limit", "", exact + " ", nil, nomad.ErrResponseTooLarge},
+		{"at the limit, compressed", "gzip", zip(exact), nil, nil},
+		{"a decompression bomb", "gzip", zip(`["` + strings.Repeat("a", 50<<20) + `"]`), nil, nomad.ErrResponseTooLarge},
+		{"not gzip", "gzip", exact, nil, nomad.ErrInvalidResponse},
+		{"truncated gzip", "gzip", zip(exact)[:20], nil, nomad.ErrInvalidResponse},
+	} {
+		for _, chunked := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/chunked=%t", test.name, chunked), func(t *testing.T) {
+				client := newClient(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if test.encoding != "" {
+						w.Header().Set("Content-Encoding", test.encoding)
+					}
+					if !chunked {
+						w.Header().Set("Content-Length", strconv.Itoa(len(test.body)))
+					} else {
+						w.(http.Flusher).Flush()
+					}
+					io.WriteString(w, test.body)
+				}), nomad.WithMaxResponseSize(1000), nomad.WithCompression(true))
+				servers, err := client.Agent.Servers(t.Context())
+				assert.ErrorIs(t, err, test.want)
+				if test.want == nil {
+					assert.Len(t, servers, 1)
+				}
+			})
+		}
+	}
 }

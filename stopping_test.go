@@ -3,10 +3,13 @@ package nomad_test
 import (
 	"errors"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acceptance/testkit"
@@ -83,5 +86,96 @@ func TestActions(t *testing.T) {
 		assert.NoError(t, err)
 		assert.Equal(t, body, string(got))
 		assert.Equal(t, want, requests)
+	}
+}
+
+// TestStoppingAgent sends what a client agent responds with while it is being stopped: without asking a server it says that nothing
+// exists, and that it has done what it was asked for. The responses are those of Nomad 1.6.3 and 1.11.3.
+func TestStoppingAgent(t *testing.T) {
+	unset := http.Header{"X-Nomad-Index": {"0"}, "X-Nomad-Knownleader": {"false"}, "X-Nomad-Lastcontact": {"0"}}
+	without := http.Header{"X-Nomad-Index": {"7"}, "X-Nomad-Knownleader": {"false"}, "X-Nomad-Lastcontact": {"5000"}} // by a server without a leader
+	written := http.Header{"X-Nomad-Index": {"0"}}
+	members := `{"Members":null,"ServerDC":"","ServerName":"","ServerRegion":""}`
+	registered := `{"EvalCreateIndex":0,"EvalID":"","Index":0,"JobModifyIndex":0,"KnownLeader":false,"LastContact":0,"NextToken":"","Warnings":""}`
+	for _, row := range []struct {
+		method, path string
+		status       int
+		header       http.Header
+		body         string
+		requests     int // a change is not sent again
+	}{
+		{"GET", "/v1/jobs", 200, unset, "[]", 2},
+		{"GET", "/v1/jobs?stale", 200, unset, "[]", 2},
+		{"GET", "/v1/jobs", 200, without, "[]", 2},
+		{"GET", "/v1/job/web", 404, unset, "job not found", 2},
+		{"GET", "/v1/var/a", 404, unset, "variable not found", 2},
+		{"POST", "/v1/search", 200, unset, `{"Index":0,"KnownLeader":false,"LastContact":0,"Matches":null,"NextToken":"","Truncations":null}`, 1},
+		{"GET", "/v1/agent/members", 200, nil, members, 2},
+		{"GET", "/v1/status/leader", 200, nil, `""`, 2},
+		{"GET", "/v1/status/peers", 200, nil, "[]", 2},
+		{"GET", "/v1/regions", 200, nil, "null", 2},
+		{"GET", "/v1/operator/raft/configuration", 200, nil, `{"Index":0,"Servers":null}`, 2},
+		{"GET", "/v1/operator/autopilot/health", 429, nil, `{"FailureTolerance":0,"Healthy":false,"Leader":"","Servers":null,"Voters":null}`, 2},
+		{"PUT", "/v1/jobs", 200, written, registered, 1},
+		{"PUT", "/v1/var/a", 200, written, "null", 1},
+		{"DELETE", "/v1/var/a", 204, written, "", 1},
+	} {
+		requests := 0
+		client := clientOf(t, nomad.WithRetries(1), testkit.WithResponses(func(*http.Request) (int, http.Header, string) {
+			requests++
+			return row.status, row.header, row.body
+		}))
+		path, query, _ := strings.Cut(row.path, "?")
+		values, _ := url.ParseQuery(query)
+		var out any
+		_, err := client.Do(t.Context(), &nomad.Request{Method: row.method, Path: path, Query: values}, &out)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable, row.path)
+		assert.Equal(t, row.requests, requests, row.path)
+
+		req, reqErr := http.NewRequestWithContext(t.Context(), row.method, client.Address()+row.path, nil)
+		require.NoError(t, reqErr)
+		res, err := client.HTTPClient().Do(req)
+		if !assert.ErrorIs(t, err, nomad.ErrUnavailable, "HTTPClient: %s", row.path) {
+			res.Body.Close()
+		}
+	}
+	for call, err := range map[string]func(*nomad.Client) error{
+		"Members": func(c *nomad.Client) error { _, err := c.Agent.Members(t.Context()); return err },
+		"Leader":  func(c *nomad.Client) error { _, err := c.Status.Leader(t.Context()); return err },
+		"Peers":   func(c *nomad.Client) error { _, err := c.Status.Peers(t.Context()); return err },
+	} {
+		document := map[string]string{"Members": members, "Leader": `""`, "Peers": "[]"}[call]
+		assert.ErrorIs(t, err(clientOf(t, nomad.WithRetries(0), playing(200, document))), nomad.ErrUnavailable, call)
+	}
+}
+
+// TestNothingThere sends responses that are as empty as those of an agent that is being stopped, and true.
+func TestNothingThere(t *testing.T) {
+	meta := func(known, contact, index string) http.Header {
+		return http.Header{"X-Nomad-Index": {index}, "X-Nomad-Knownleader": {known}, "X-Nomad-Lastcontact": {contact}}
+	}
+	for _, row := range []struct {
+		method, path string
+		header       http.Header
+		body         string
+	}{
+		{"GET", "/v1/jobs", meta("true", "0", "0"), "[]"},
+		{"GET", "/v1/jobs?stale", meta("false", "7000", "0"), "[]"}, // of a server without a leader
+		{"GET", "/v1/jobs", nil, "[]"},
+		{"GET", "/v1/status/leader?stale", nil, `""`},
+		{"GET", "/v1/volumes/external", meta("false", "0", "0"), "[]"},
+		{"GET", "/v1/acl/policy/self", meta("false", "0", "0"), "[]"},
+		{"PUT", "/v1/job/web/revert", meta("false", "0", "7"), `{"Index":7}`},
+		{"PUT", "/v1/node/x/eligibility", http.Header{"X-Nomad-Index": {"0"}}, `{"EvalCreateIndex":0,"EvalIDs":null,"Index":0,"NodeModifyIndex":0}`},
+		{"DELETE", "/v1/job/web", http.Header{"X-Nomad-Index": {"0"}}, `{"EvalCreateIndex":0,"EvalID":"","Index":0,"JobModifyIndex":0}`},
+		{"DELETE", "/v1/var/a", http.Header{"X-Nomad-Index": {"7"}}, ""},
+	} {
+		client := clientOf(t, testkit.WithResponses(func(*http.Request) (int, http.Header, string) { return 200, row.header, row.body }))
+		path, query, _ := strings.Cut(row.path, "?")
+		values, _ := url.ParseQuery(query)
+		var raw []byte
+		_, err := client.Do(t.Context(), &nomad.Request{Method: row.method, Path: path, Query: values}, &raw)
+		assert.NoError(t, err, row.path)
+		assert.Equal(t, row.body, string(raw), row.path)
 	}
 }

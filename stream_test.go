@@ -2,14 +2,12 @@ package nomad_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -46,41 +44,6 @@ func collect(t *testing.T, stream *nomad.LogStream) (lines []string, err error) 
 		lines = append(lines, line)
 	}
 	return lines, nil
-}
-
-// TestLines reads lines that are spread over frames in different ways.
-func TestLines(t *testing.T) {
-	long := strings.Repeat("x", 3<<20)
-	for _, test := range []struct {
-		name string
-		wire string
-		want []string
-	}{
-		{"one line per frame", frame("a\n") + frame("b\n"), []string{"a", "b"}},
-		{"several lines in a frame", frame("a\nb\n"), []string{"a", "b"}},
-		{"a line over several frames", frame("a") + "{}" + frame("b\nc") + frame("\n"), []string{"ab", "c"}},
-		{"heartbeats", "{}{}" + frame("a\n") + "{}\n{}", []string{"a"}},
-		{"no newline at the end", frame("a\nb"), []string{"a", "b"}},
-		{"empty lines", frame("\n\na\n"), []string{"", "", "a"}},
-		{"line endings of Windows", frame("a\r\nb\r") + frame("\nc\r\n"), []string{"a", "b", "c"}},
-		{"invalid UTF-8", frame("a\xffb\n"), []string{"a\xffb"}},
-		{"unknown keys and null", `{"Data":null,"New":[1]}` + frame("a\n"), []string{"a"}},
-		{"a long line", frame(long[:70_000]) + frame(long[:30_000]+"\n"), []string{long[:64<<10], long[:100_000-64<<10]}},
-		{"only heartbeats", "{}{}", nil},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			stream, err := newClient(t, logOf(test.wire)).Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true})
-			require.NoError(t, err)
-			lines, err := collect(t, stream)
-			require.NoError(t, err)
-			assert.Equal(t, len(test.want), len(lines))
-			for i := range lines {
-				assert.True(t, test.want[i] == lines[i], "line %d", i)
-			}
-			_, err = stream.Read(make([]byte, 1))
-			assert.Error(t, err, "the stream is closed at the end of the loop")
-		})
-	}
 }
 
 // TestBrokenStreams reads invalid frames and streams that break off.
@@ -404,40 +367,6 @@ func TestLongStream(t *testing.T) {
 	assert.Less(t, late, early+2<<20)
 }
 
-// TestEntries parses a log in JSON. Lines that are not JSON are returned as messages.
-func TestEntries(t *testing.T) {
-	wire := frame(`{"@level":"warn","@message":"Election timeout reached","@module":"nomad.raft","@timestamp":"2026-11-23T18:43:00.870Z","term":3,"error":"a b"}` + "\n" +
-		"plain text\n{\"half\n" + `{"@message":5,"@timestamp":"yesterday"}` + "\n" + `{"@message":"twice","a":1,"a":2}` + "\n")
-	stream, err := newClient(t, logOf(wire)).Agent.MonitorExport(t.Context(), nomad.MonitorExportOptions{OnDisk: true})
-	require.NoError(t, err)
-	var entries []nomad.LogEntry
-	for entry, err := range stream.Entries() {
-		require.NoError(t, err)
-		entries = append(entries, entry)
-	}
-	assert.Equal(t, []nomad.LogEntry{
-		{Time: time.Date(2026, 11, 23, 18, 43, 0, 870_000_000, time.UTC), Level: nomad.LevelWarn, Module: "nomad.raft",
-			Message: "Election timeout reached", Fields: map[string]any{"term": json.Number("3"), "error": "a b"}},
-		{Message: "plain text"},
-		{Message: `{"half`},
-		{Fields: map[string]any{"@message": json.Number("5"), "@timestamp": "yesterday"}},
-		{Message: "twice", Fields: map[string]any{"a": json.Number("2")}},
-	}, entries)
-	assert.Equal(t, `2026-11-23T18:43:00.870Z [WARN]  nomad.raft: Election timeout reached: error="a b" term=3`, entries[0].String())
-	assert.Equal(t, "plain text", entries[1].String())
-	assert.Equal(t, `a\nb: x\n="\n"`, nomad.LogEntry{Message: "a\nb", Fields: map[string]any{"x\n": "\n"}}.String())
-}
-
-// TestLargeProfile reads a profile that is larger than a response may be. It is not held in memory.
-func TestLargeProfile(t *testing.T) {
-	large := strings.Repeat("profile ", 1<<20)
-	profile, err := clientOf(t, playing(200, large), nomad.WithMaxResponseSize(1000)).Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileHeap})
-	require.NoError(t, err)
-	content, err := io.ReadAll(profile)
-	require.NoError(t, err)
-	assert.True(t, large == string(content))
-}
-
 // TestCompressedStream reads a log that the agent compresses.
 func TestCompressedStream(t *testing.T) {
 	zipped := zip(frame("a\n") + "{}" + frame("b\n"))
@@ -452,73 +381,6 @@ func TestCompressedStream(t *testing.T) {
 	assert.Equal(t, []string{"a", "b"}, lines)
 }
 
-// TestClosedProfile closes a profile of which a part is buffered.
-func TestClosedProfile(t *testing.T) {
-	client := newClient(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "profile") }))
-	profile, err := client.Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileHeap})
-	require.NoError(t, err)
-	profile.Close()
-	n, err := profile.Read(make([]byte, 4))
-	assert.Zero(t, n)
-	assert.ErrorIs(t, err, nomad.ErrClosed)
-	assert.NotErrorIs(t, err, nomad.ErrInvalidResponse)
-
-	ctx, cancel := context.WithCancel(t.Context())
-	profile, err = client.Agent.Profile(ctx, nomad.ProfileOptions{Type: nomad.ProfileHeap})
-	require.NoError(t, err)
-	defer profile.Close()
-	cancel()
-	_, err = profile.Read(make([]byte, 4))
-	assert.ErrorIs(t, err, context.Canceled)
-	assert.NotErrorIs(t, err, nomad.ErrInvalidResponse)
-}
-
-func TestParseLogLevel(t *testing.T) {
-	for name, want := range map[string]nomad.LogLevel{"WARNING": nomad.LevelWarn, "debug": nomad.LevelDebug, "off": "off"} {
-		level, err := nomad.ParseLogLevel(name)
-		assert.NoError(t, err)
-		assert.Equal(t, want, level)
-	}
-	_, err := nomad.ParseLogLevel("loud")
-	assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
-	assert.ErrorContains(t, err, `nomad: ParseLogLevel: "loud": want trace`)
-}
-
-// TestEndOfBufferedLog ends the context, or the stream, while much of the log is buffered.
-func TestEndOfBufferedLog(t *testing.T) {
-	for _, closes := range []bool{false, true} {
-		client := newClient(t, logAgent(func(w io.Writer, flush func(), gone <-chan struct{}) {
-			io.WriteString(w, frame(strings.Repeat("x\n", 1000)))
-			flush()
-			<-gone
-		}))
-		ctx, cancel := context.WithCancel(t.Context())
-		stream, err := client.Agent.Monitor(ctx, nomad.MonitorOptions{})
-		require.NoError(t, err)
-		lines, last := 0, error(nil)
-		for _, err := range stream.Lines() {
-			if last = err; err != nil {
-				break
-			}
-			if lines++; lines == 10 && closes {
-				stream.Close()
-			} else if lines == 10 {
-				cancel()
-			}
-		}
-		assert.Equal(t, 10, lines)
-		_, err = stream.Read(make([]byte, 8))
-		cancel()
-		if closes {
-			assert.NoError(t, last)
-			assert.ErrorIs(t, err, nomad.ErrClosed)
-		} else {
-			assert.ErrorIs(t, last, context.Canceled)
-			assert.ErrorIs(t, err, context.Canceled)
-		}
-	}
-}
-
 // TestCloseWhileReading closes streams from another goroutine: that never looks like a lost connection.
 func TestCloseWhileReading(t *testing.T) {
 	client := newClient(t, logAgent(chatter))
@@ -529,21 +391,4 @@ func TestCloseWhileReading(t *testing.T) {
 		_, err = io.Copy(io.Discard, stream)
 		require.ErrorIs(t, err, nomad.ErrClosed)
 	}
-}
-
-// TestProfileTime checks that the requested duration is added to the time limit.
-func TestProfileTime(t *testing.T) {
-	inBubble(t, "20 s", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		seconds, _ := strconv.Atoi(r.URL.Query().Get("seconds"))
-		time.Sleep(time.Duration(seconds) * time.Second)
-		io.WriteString(w, "profile")
-	}), func(t *testing.T, client *nomad.Client) {
-		client, err := client.With(nomad.WithTimeout(time.Second))
-		require.NoError(t, err)
-		profile, err := client.Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileCPU, Duration: 20 * time.Second})
-		require.NoError(t, err)
-		content, err := io.ReadAll(profile)
-		require.NoError(t, err)
-		assert.Equal(t, "profile", string(content))
-	})
 }

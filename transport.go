@@ -66,7 +66,8 @@ func newTransport(s *settings) (*transport, error) {
 	}
 	t.http.Transport, t.http.CheckRedirect = t, checkRedirect
 	for _, wrap := range s.wrappers {
-		if t.http.Transport = wrap(t.http.Transport); t.http.Transport == nil {
+		t.http.Transport = wrap(t.http.Transport)
+		if t.http.Transport == nil {
 			return nil, errors.New("WithTransport: the function returned nil")
 		}
 	}

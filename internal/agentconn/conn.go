@@ -223,7 +223,8 @@ func (c *conn) releaseSlot() {
 		return
 	}
 	<-c.slot
-	if c.slot = nil; c.isAccepted {
+	c.slot = nil
+	if c.isAccepted {
 		c.agent.usable--
 	}
 }

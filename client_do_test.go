@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/iotest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -474,37 +473,4 @@ func TestStatus429(t *testing.T) {
 	res, err = newClient(t, responding(429, "application/json", `{"error":"slow down"}`), nomad.WithRetries(0)).Do(t.Context(), health, &out)
 	assert.ErrorIs(t, err, nomad.ErrTooManyRequests)
 	assert.Nil(t, res)
-}
-
-// TestJobInReader sends a job that can be read only once. It says where it belongs, and the Client's region and namespace must not replace that.
-func TestJobInReader(t *testing.T) {
-	var query, body string
-	client := clientOf(t, nomad.WithRegion("eu"), nomad.WithNamespace("dev"), testkit.WithResponses(func(r *http.Request) (int, http.Header, string) {
-		content, _ := io.ReadAll(r.Body)
-		query, body = r.URL.RawQuery, string(content)
-		return 200, nil, "{}"
-	}))
-	for job, want := range map[string]string{
-		`{"Job":{"Region":"us","Namespace":"prod"}}`: "namespace=prod&region=us",
-		`{"Job":{"ID":"web"}}`:                       "namespace=dev&region=eu",
-	} {
-		once := func() io.Reader { return io.MultiReader(strings.NewReader(job)) }
-		_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/jobs", Body: once()}, nil)
-		require.NoError(t, err)
-		assert.Equal(t, want+" "+job, query+" "+body)
-		res, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", once())
-		require.NoError(t, err)
-		res.Body.Close()
-		assert.Equal(t, want+" "+job, query+" "+body, "HTTPClient")
-	}
-
-	silent, _ := io.Pipe()
-	for _, body := range []io.Reader{struct{ io.Reader }{silent}, silent} { // one that cannot be closed, and one that can
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		defer cancel()
-		_, err := client.Do(ctx, &nomad.Request{Method: "PUT", Path: "/v1/jobs", Body: body}, nil)
-		assert.ErrorIs(t, err, context.DeadlineExceeded)
-	}
-	_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/jobs", Body: iotest.ErrReader(io.ErrNoProgress)}, nil)
-	assert.ErrorIs(t, err, io.ErrNoProgress)
 }

@@ -1,0 +1,96 @@
+package nomad
+
+import (
+	"net/http"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+var (
+	// forwarded is the message of a server that forwarded the request. It has the status of the other agent.
+	forwarded = regexp.MustCompile(`^(?:rpc error: )*RPC Error:: (\d{3}),(.*)`)
+
+	// The messages of agents, in lower case. They have several statuses, and differ between versions.
+	invalidToken  = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token`)
+	unknownTarget = regexp.MustCompile(`unknown (nomad server|node)|no path to region`)
+
+	// lostConnection has what an agent says when its connection to another agent is lost. The cause is at the end: what stands before
+	// it, such as "rpc error: failed to", also begins the messages of requests that always fail.
+	lostConnection = regexp.MustCompile(`failed to (get conn|start stream): |rpc error: (.*: )?(unexpected )?eof$|` +
+		`: (connection (refused|reset|reset by peer|write timeout)|broken pipe|i/o timeout|i/o deadline reached|keepalive timeout|no route to host|` +
+		`session shutdown|stream closed|stream reset|streams exhausted|remote end is not accepting connections)$`)
+
+	// noLeaderYet has what servers say while the leader is replaced.
+	noLeaderYet = regexp.MustCompile(`not ready to serve consistent reads|not the leader|leadership (lost|transfer)|raft is already shutdown|timed out enqueuing operation|^no servers$`)
+
+	// requiresTLS has what servers respond to a request without TLS: Go, nginx and Apache.
+	requiresTLS = regexp.MustCompile(`http request to an https server|http request was sent to https port|speaking plain http to an ssl`)
+)
+
+// meaningOf says what a response that reports a failure means, and explains it where the agent's message does not. The
+// rules come from recorded responses.
+func (ep *endpoint) meaningOf(status int, text string) (kinds []error, hint string) {
+	if m := forwarded.FindStringSubmatch(text); m != nil {
+		status, _ = strconv.Atoi(m[1])
+		text = m[2]
+	}
+	text = strings.TrimSpace(text)
+	isDenied := status == http.StatusForbidden || strings.HasSuffix(text, "Permission denied") // the error of a file has a small p
+	text = strings.ToLower(text)
+	has := func(part string) bool { return strings.Contains(text, part) }
+	means := func(hint string, kinds ...error) ([]error, string) { return kinds, hint }
+	proxy := ""
+	if strings.HasPrefix(text, "<") {
+		proxy = "this may be the page of a proxy in front of the agent, or of another server"
+	}
+	switch {
+	case status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect: // http.Client has not followed it
+		return means("the body of the request can be sent only once", ErrRedirect)
+	case status < 400, status == http.StatusConflict: // whose text can be a variable
+		return nil, ""
+	case has("invalid method") && ep.role == "client":
+		return means("this agent is not a client", ErrClientOnly)
+	case has("invalid method") && ep.role == "server", has("server only endpoint"):
+		return means("this agent is not a server", ErrServerOnly)
+	case status == http.StatusBadRequest && requiresTLS.MatchString(text):
+		return means("this agent requires an https:// address", http.ErrSchemeMismatch)
+	case has("no cluster leader"), status == http.StatusInternalServerError && strings.HasSuffix(text, "no leader"):
+		return means("", ErrNoLeader, ErrUnavailable)
+	case status == http.StatusInternalServerError && (lostConnection.MatchString(text) || noLeaderYet.MatchString(text)):
+		return means("", ErrUnavailable)
+	case status != http.StatusNotFound && invalidToken.MatchString(text):
+		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)
+	case has("server error authenticating request"):
+		return means("the workload identity has expired, or its allocation has ended", ErrPermissionDenied)
+	case status == http.StatusUnauthorized && text == "unauthorized":
+		return means("the task API requires a token, such as the workload identity in NOMAD_TOKEN", ErrPermissionDenied)
+	case status == http.StatusUnauthorized:
+		return means("a proxy in front of the agent requires a user and password: see WithBasicAuth", ErrPermissionDenied)
+	case status == http.StatusProxyAuthRequired:
+		return means("the proxy on the way to the agent requires another user or password", ErrPermissionDenied)
+	case isDenied && proxy == "" && ep.acl != "":
+		return means("it requires a valid ACL token with "+ep.acl, ErrPermissionDenied)
+	case isDenied:
+		return means(proxy, ErrPermissionDenied)
+	case status == http.StatusTooManyRequests:
+		return means(proxy, ErrTooManyRequests, ErrUnavailable)
+	case status == http.StatusRequestTimeout, status >= http.StatusBadGateway:
+		return means(proxy, ErrUnavailable)
+	case has("no path to node"): // while it restarts, or when it is down
+		return means("the servers have no connection to the node", ErrUnavailable)
+	case has("enterprise only"):
+		return means("", ErrUnsupported)
+	case status == http.StatusNotFound && text == "" && ep.since != "":
+		return means(ep.name+" requires Nomad "+ep.since+" or later", ErrUnsupported)
+	case status == http.StatusNotFound && text == "":
+		return means("this agent does not have the endpoint", ErrUnsupported)
+	case status == http.StatusNotFound, unknownTarget.MatchString(text):
+		return means(proxy, ErrNotFound)
+	case has("index error: "): // of the server's database
+		return means("an ID in the request is malformed: want the full one", ErrInvalidArgument)
+	case status == http.StatusBadRequest, status == http.StatusUnprocessableEntity, has("illegal base64"):
+		return means(proxy, ErrInvalidArgument)
+	}
+	return nil, proxy
+}

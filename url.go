@@ -1,0 +1,89 @@
+package nomad
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/url"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+const addressForms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
+
+// addressOfSocket returns the path in an address such as unix:///path/to/socket, or "" for any other address.
+func addressOfSocket(address string) string {
+	path, isSocket := strings.CutPrefix(strings.TrimSpace(address), "unix://")
+	if !isSocket || !filepath.IsAbs(path) {
+		return ""
+	}
+	return path
+}
+
+// parseAddress returns the URL of an agent. It has no scheme if the address has none.
+func parseAddress(address string) (*url.URL, error) {
+	text, hasScheme := address, strings.Contains(address, "://")
+	if !hasScheme {
+		text = "http://" + strings.ReplaceAll(address, "%", "%25") // of an IPv6 zone
+	}
+	u, err := url.Parse(text)
+	if err == nil {
+		_, err = url.Parse(u.String()) // each request does so, and refuses some zones then
+	}
+	switch { // what stands where the port is may be a password, so it is not repeated
+	case strings.Contains(address, "@"):
+		return nil, errors.New("the address has a user or password in it: use WithBasicAuth or NOMAD_HTTP_AUTH")
+	case err != nil && strings.Contains(err.Error(), "invalid port"), err == nil && !isPort(u.Port()):
+		return nil, errors.New("the port is not a number from 1 to 65535: " + addressForms)
+	case err != nil, u.Hostname() == "", !hasScheme && u.Port() == "", u.Scheme != "http" && u.Scheme != "https":
+		return nil, fmt.Errorf("%q: %s", address, addressForms)
+	case u.RawQuery != "" || u.Fragment != "":
+		return nil, fmt.Errorf("%q: an address has no query or fragment", address)
+	}
+	path := strings.TrimRight(cmp.Or(u.RawPath, u.EscapedPath()), "/")
+	if strings.HasSuffix(path, "/v1") || strings.HasSuffix(path, "/v1/agent") {
+		return nil, fmt.Errorf("%q: leave out /v1, requests add it", address)
+	}
+	if path != "" {
+		if path, err = escapePath(path); err != nil {
+			return nil, fmt.Errorf("%q: the path: %w", address, err)
+		}
+	}
+	if !hasScheme {
+		u.Scheme = "" // until all options are applied
+	}
+	u.Host = strings.TrimSuffix(u.Host, ":") // as http.NewRequest does it
+	u.RawPath = path
+	u.Path, _ = url.PathUnescape(path)
+	return u, nil
+}
+
+// isPort reports whether a URL can have the port. An empty one stands for the default of the scheme.
+func isPort(port string) bool {
+	n, err := strconv.ParseUint(port, 10, 16)
+	return port == "" || err == nil && n > 0
+}
+
+// escapePath returns a path as it is in a URL, whether all, a part or nothing of it is escaped. It refuses a path that
+// would reach something else than it says: an agent takes /v1/var/a//b for /v1/var/a/b, and /v1/var/a/../b for /v1/var/b.
+func escapePath(path string) (string, error) {
+	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") {
+		return "", errors.New("want one such as /v1/jobs")
+	}
+	if strings.ContainsAny(path, "?#") {
+		return "", errors.New("it has a query or fragment in it: use Query, and %3F and %23 in a name")
+	}
+	if strings.Contains(path, "//") {
+		return "", errors.New("it has // in it: use %2F for a slash in a name, as url.PathEscape does")
+	}
+	parts := strings.Split(path, "/")
+	for i, part := range parts {
+		name, err := url.PathUnescape(part)
+		if err != nil || name == "." || name == ".." {
+			return "", errors.New("it has . or .. or an invalid escape in it")
+		}
+		parts[i] = url.PathEscape(name)
+	}
+	return strings.Join(parts, "/"), nil
+}
