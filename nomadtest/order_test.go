@@ -24,7 +24,7 @@ var order = strings.Fields(`
 	faults.go record.go error.go
 
 	route.go
-	self.go endpoints.go nodes.go tools.go monitor.go profile.go
+	self.go endpoints.go nodes.go events.go tools.go monitor.go profile.go
 	rpc.go acl.go request.go response.go
 
 	servers.go pool.go log.go
