@@ -103,6 +103,12 @@ func (a *machine) rightsOf(token string) (rights []string, known bool) {
 	return rights, known
 }
 
+// hasExpired reports whether a token is ExpiredToken, or was given to Cluster.ExpireToken.
+func (a *machine) hasExpired(token string) bool {
+	change, _ := a.tokenChanges.Load(token)
+	return token == ExpiredToken || change == expired
+}
+
 func (a *machine) checkToken(r *http.Request, need permission) tokenStatus {
 	if !a.acls || need == free {
 		return allowed
@@ -110,7 +116,7 @@ func (a *machine) checkToken(r *http.Request, need permission) tokenStatus {
 	token := strings.ToLower(tokenOf(r))
 	rights, known := a.rightsOf(token)
 	switch {
-	case token == ExpiredToken:
+	case a.hasExpired(token):
 		return expired
 	case !known && isUUID.MatchString(token):
 		return unknown

@@ -18,6 +18,7 @@ type Cluster struct {
 	memory  bool // in-memory network
 	clients *clients
 	tokens  sync.Map // see machine.tokenChanges
+	events  *eventLog
 
 	// mu guards the fields below.
 	agents   []*Agent
@@ -35,7 +36,7 @@ func (c *Cluster) Format(f fmt.State, _ rune) {
 // It panics for invalid options. Call Close when the cluster is no longer needed; New does so when the test ends.
 func NewCluster(opts ...Option) *Cluster {
 	s := newSetup(opts)
-	c := &Cluster{common: s.common, memory: s.memory, clients: newClients(), counts: map[string]int{}}
+	c := &Cluster{common: s.common, memory: s.memory, clients: newClients(), events: newEventLog(), counts: map[string]int{}}
 	defer func() {
 		if !c.complete { // panicked
 			c.Close()
@@ -106,6 +107,7 @@ func (c *Cluster) addOne(name string, kind spec, opts []AgentOption) *Agent {
 }
 
 func (c *Cluster) add(name string, s spec) *Agent {
+	s.events = c.events
 	a := newAgent(name, s, c.clients, c.memory)
 	a.tokenChanges = &c.tokens
 	a.nodeWith = func(path string) *Agent { return c.nodeWith(a, path) }
@@ -262,14 +264,22 @@ func (c *Cluster) AddToken(rights ...string) (secret string) {
 // RevokeToken removes a token from all agents. Requests with it get the response to UnknownToken.
 //
 // It panics if no agent with ACLs has the token, and for the anonymous token, which Nomad always has.
-func (c *Cluster) RevokeToken(secret string) {
-	demand(secret != "", "RevokeToken: the secret is empty")
+func (c *Cluster) RevokeToken(secret string) { c.changeToken("RevokeToken", secret, nil) }
+
+// ExpireToken lets a token expire on all agents. Requests with it get the response to ExpiredToken. An event stream that is open ends
+// when it has its next event.
+//
+// It panics for the same tokens as RevokeToken.
+func (c *Cluster) ExpireToken(secret string) { c.changeToken("ExpireToken", secret, expired) }
+
+func (c *Cluster) changeToken(caller, secret string, change any) {
+	demand(secret != "", "%s: the secret is empty", caller)
 	secret = strings.ToLower(secret)
 	demand(slices.ContainsFunc(c.Agents(), func(a *Agent) bool {
 		_, known := a.rightsOf(secret)
 		return a.acls && known
-	}), "RevokeToken: no agent has this token")
-	c.tokens.Store(secret, nil)
+	}), "%s: no agent has this token", caller)
+	c.tokens.Store(secret, change)
 }
 
 // TLS returns the TLS settings for clients of the cluster's agents, for nomad.WithTLS: the authority, a client

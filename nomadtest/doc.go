@@ -18,12 +18,12 @@
 //   - /v1/jobs, /v1/jobs/statuses, /v1/allocations, /v1/evaluations, /v1/deployments, /v1/services, /v1/vars, /v1/plugins,
 //     /v1/volumes and /v1/scaling/policies: empty lists
 //   - /v1/job/: 404
-//   - /v1/namespaces and /v1/namespace/: the namespace default
+//   - /v1/namespaces and /v1/namespace/: the namespace default, and those of Cluster.AddNamespace
 //   - /v1/operator/raft/configuration and /v1/operator/autopilot/health: the servers
 //   - /v1/operator/scheduler/configuration and /v1/operator/autopilot/configuration: their defaults
 //   - /v1/metrics and /v1/client/stats: hardly anything
-//   - /v1/event/stream: heartbeats but no events. With ACLs it requires the right management, or for the topic Node
-//     node:read
+//   - /v1/event/stream: the events of Cluster.Publish. With ACLs it requires the right management, or for the topic
+//     Node node:read
 //   - /v1/client/fs/: what a test has injected for it into a node
 //   - /v1/operator/license: 204
 //   - /v1/acl/policies, /v1/acl/tokens and /v1/acl/roles: 400 without ACLs
@@ -52,7 +52,8 @@
 //	)
 //	reader := cluster.Client("server-1", nomad.WithToken(nomadtest.AgentReadToken))
 //
-// Cluster.AddToken, Cluster.RevokeToken and Cluster.RotateTLS change tokens and certificates while a program uses them.
+// Cluster.AddToken, Cluster.RevokeToken, Cluster.ExpireToken and Cluster.RotateTLS change tokens and certificates while a
+// program uses them.
 //
 // # Changes in the cluster
 //
@@ -64,6 +65,14 @@
 //	cluster.Agent("server-1").Start()    // it is alive again
 //	cluster.Agent("server-3").TakeLead() // the leader changes
 //	cluster.Partition("server-2")        // the network is cut, until Heal
+//
+// # Events
+//
+// A test publishes the events that its program follows. Servers keep the last 101 writes, and end streams as their version
+// of Nomad does.
+//
+//	cluster.Publish(nomadtest.Event{Topic: "Job", Type: "JobRegistered", Key: "web", Namespace: "default"})
+//	cluster.DropEvents() // streams end, and cannot be resumed without a gap
 //
 // # Faults
 //

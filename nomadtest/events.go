@@ -1,8 +1,10 @@
 package nomadtest
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -10,31 +12,59 @@ import (
 
 // Intervals of an event stream.
 const (
-	eventHeartbeat = 30 * time.Second
-	tokenCheck     = time.Second      // Nomad ends the stream of a revoked token at once
-	refusedStream  = 15 * time.Second // what a refused stream takes on average, with real delays: nothing closes it on purpose
+	eventHeartbeat  = 30 * time.Second
+	tokenCheck      = time.Second      // Nomad ends the stream of a revoked token at once
+	eventWriteLimit = 40 * time.Second // since 1.11.2
+
+	// Since 1.11.2 nothing closes a stream on purpose. With real delays it stays silent for this long.
+	refusedStream = 15 * time.Second
+	endedStream   = time.Minute
 )
 
-// streamEvents handles event/stream. It sends only heartbeats, the first at once.
+// The reasons for which a server ends a stream, besides tokenExpired.
+const (
+	subscriptionClosed = "subscription closed by server, client should resubscribe"
+	eventDropped       = "event dropped from buffer"
+)
+
+// subscription is an event stream as its server knows it.
+type subscription struct {
+	topics     map[string][]string // the keys of each
+	namespaces []string            // nil for all, including later ones
+	need       permission
+
+	server   *machine
+	stopped  <-chan struct{} // closed when the server stops
+	restores int             // of the eventLog, when the stream was opened
+	next     int             // the number of the next frame
+}
+
+// streamEvents handles event/stream.
 //
-// Since 1.11.2 agents begin each response with 200 before they know whether a server accepts the request. If it does not,
-// the response ends without a byte.
+// Since 1.11.2 agents begin each response with 200 before they know whether a server accepts the request. If it does not, the response
+// ends without a byte. They do not say why a stream ends, either.
 func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
-	if text := r.URL.Query().Get("index"); text != "" {
-		if _, err := strconv.Atoi(text); err != nil {
-			return refusef(400, "Unable to parse index: %v", err)
-		}
+	index, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("index"), "0"))
+	if err != nil {
+		return refusef(400, "Unable to parse index: %v", err)
+	}
+	topics, err := parseTopics(r.URL.Query()["topic"])
+	if err != nil {
+		return err
 	}
 	q, err := a.parse(r)
 	if err != nil {
 		return err
 	}
-	need := rightForTopics(r.URL.Query()["topic"])
+	s := &subscription{topics: topics, need: rightForTopics(topics)}
 	var refused error
 	_, err = a.decide(func(a *machine, r *http.Request) (any, error) {
 		return callServer(a, func(server *machine) (any, error) {
-			_, refused = inRegion(server, q.region, func(*machine) (any, error) { return nil, nil })
-			if a.checkToken(r, need) != allowed {
+			_, refused = inRegion(server, q.region, func(server *machine) (any, error) {
+				s.begin(server, uint64(index), r.URL.Query().Get("namespace"))
+				return nil, nil
+			})
+			if a.checkToken(r, s.need) != allowed {
 				refused = errPermission
 			}
 			return nil, nil
@@ -53,42 +83,187 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Connection", "close")
 		w.Header().Set("Transfer-Encoding", "identity") // it ends with its connection
 	}
-	stream := http.NewResponseController(w)
-	stream.Flush()
+	http.NewResponseController(w).Flush()
 	if refused != nil {
 		if a.realDelays {
 			pause(r, refusedStream)
 		}
 		return nil
 	}
-	for passed := time.Duration(0); a.checkToken(r, need) == allowed; passed += tokenCheck {
-		if passed%eventHeartbeat == 0 {
-			if _, err := w.Write([]byte("{}\n")); err != nil {
-				return nil
-			}
-			stream.Flush()
-		}
-		select {
-		case <-time.After(tokenCheck):
-		case <-r.Context().Done():
-			return nil
-		}
-	}
-	if !startsEarly {
-		fmt.Fprint(w, "subscription closed by server, client should resubscribe")
+	reason := a.sendEvents(w, r, s)
+	switch {
+	case !startsEarly:
+		fmt.Fprint(w, reason)
+	case reason != "" && a.realDelays && !s.isRestored():
+		pause(r, endedStream)
 	}
 	return nil
 }
 
-// rightForTopics returns what a token needs for the topics of an event stream. Tokens here have no rights for jobs.
-func rightForTopics(topics []string) permission {
-	for _, topic := range topics {
-		if name, _, _ := strings.Cut(topic, ":"); name != "Node" {
-			return management
+// sendEvents sends frames and heartbeats. It returns the reason for which the server ends the stream, or nothing if a connection is lost.
+func (a *machine) sendEvents(w http.ResponseWriter, r *http.Request, s *subscription) (reason string) {
+	stream := http.NewResponseController(w)
+	send := func(line any) bool {
+		if a.atLeast(1, 11, 2) {
+			stream.SetWriteDeadline(time.Now().Add(eventWriteLimit))
+		}
+		_, err := w.Write(append(must(encoded(line, "")), '\n'))
+		return err == nil && stream.Flush() == nil
+	}
+	checks := time.NewTicker(tokenCheck)
+	defer checks.Stop()
+	nextHeartbeat := time.Now()
+	for {
+		token := a.checkToken(r, s.need)
+		if token != allowed && token != expired {
+			return subscriptionClosed
+		}
+		if !time.Now().Before(nextHeartbeat) {
+			nextHeartbeat = time.Now().Add(eventHeartbeat)
+			if !send(object{}) {
+				return ""
+			}
+		}
+		line, changed, reason := s.take()
+		switch {
+		case reason != "":
+			return reason
+		case line != nil && token == expired: // Nomad notices that only when it has an event to send
+			return tokenExpired
+		case line != nil:
+			if !send(line) {
+				return ""
+			}
+			continue
+		}
+		select {
+		case <-changed:
+		case <-checks.C:
+		case <-s.stopped:
+			return ""
+		case <-r.Context().Done():
+			return ""
 		}
 	}
-	if len(topics) == 0 {
-		return management
+}
+
+// parseTopics returns the keys of each topic in a query.
+func parseTopics(values []string) (map[string][]string, error) {
+	if len(values) == 0 {
+		values = []string{"*"}
 	}
-	return nodeRead
+	topics := map[string][]string{}
+	for _, value := range values {
+		topic, key, hasKey := strings.Cut(value, ":")
+		if strings.Contains(key, ":") {
+			return nil, refusef(400, "Invalid topic query: %s has more than one colon", value)
+		}
+		if !hasKey {
+			key = "*"
+		}
+		topics[topic] = append(topics[topic], key)
+	}
+	return topics, nil
+}
+
+// rightForTopics returns what a token needs for the topics of an event stream. Tokens here have no rights for jobs.
+func rightForTopics(topics map[string][]string) permission {
+	if len(topics) == 1 && topics["Node"] != nil {
+		return nodeRead
+	}
+	return management
+}
+
+// replicateEvents gives a server the events of its region if it sees a leader, and returns those that it has then.
+func (a *machine) replicateEvents() eventBuffer {
+	if a.running && a.pool.leader(a.region) != nil {
+		a.events.servers[a.name] = a.events.regions[a.region]
+	}
+	return a.events.servers[a.name]
+}
+
+// begin subscribes at a server. It is called with the lock.
+func (s *subscription) begin(server *machine, index uint64, namespace string) {
+	s.server, s.stopped, s.restores = server, server.runContext.Done(), server.events.restores
+	s.next = server.replicateEvents().start(index)
+	switch {
+	case namespace != "*":
+		s.namespaces = []string{cmp.Or(namespace, defaultNamespace)}
+	case server.atLeast(1, 9, 6):
+		s.namespaces = server.events.namespaceNames()
+	}
+}
+
+func (s *subscription) isRestored() bool {
+	mu.Lock()
+	defer mu.Unlock()
+	return s.restores != s.server.events.restores
+}
+
+// sentFrame is a line of a stream.
+type sentFrame struct {
+	Index  uint64
+	Events []object
+}
+
+// take returns the next frame with events of the subscription. If there is none, it returns a channel that is closed when there may be one,
+// or the reason why the stream ends.
+func (s *subscription) take() (line *sentFrame, changed <-chan struct{}, reason string) {
+	mu.Lock()
+	defer mu.Unlock()
+	buffer := s.server.replicateEvents()
+	switch {
+	case s.restores != s.server.events.restores:
+		return nil, nil, subscriptionClosed
+	case s.next < buffer.first:
+		return nil, nil, eventDropped
+	}
+	for _, f := range buffer.frames[s.next-buffer.first:] {
+		s.next++
+		var events []object
+		for _, e := range f.events {
+			for range s.matches(e) {
+				events = append(events, s.server.eventDocument(f.index, e))
+			}
+		}
+		if events != nil {
+			return &sentFrame{f.index, events}, nil, ""
+		}
+	}
+	return nil, s.server.events.changed, ""
+}
+
+// matches returns how often an event is sent: once for each key that selects it. The key * is a wildcard only if it stands alone.
+func (s *subscription) matches(e storedEvent) (n int) {
+	isOtherNamespace := e.namespace != "" && s.namespaces != nil && !slices.Contains(s.namespaces, e.namespace)
+	isUnreportedPurge := e.deleted && e.topic == "Job" && !s.server.atLeast(1, 7, 5)
+	if isOtherNamespace || isUnreportedPurge {
+		return 0
+	}
+	all := []string{"*"}
+	keys := slices.Concat(s.topics["*"], s.topics[e.topic])
+	if slices.Equal(s.topics["*"], all) || slices.Equal(keys, all) {
+		return 1
+	}
+	for _, key := range keys {
+		if key == e.key || slices.Contains(e.filterKeys, key) {
+			n++
+		}
+	}
+	return n
+}
+
+// objectNames has the topics whose objects have another name in a payload.
+var objectNames = map[string]string{
+	"ACLAuthMethod": "AuthMethod", "CSIPlugin": "Plugin", "CSIVolume": "Volume", "HostVolume": "Volume", "Variable": "Metadata",
+}
+
+func (a *machine) eventDocument(index uint64, e storedEvent) object {
+	payload := object{cmp.Or(objectNames[e.topic], e.topic): e.object}
+	if e.deleted && a.atLeast(1, 11, 3) {
+		payload["Deleted"] = true
+	}
+	return object{
+		"Topic": e.topic, "Type": e.kind, "Key": e.key, "Namespace": e.namespace, "FilterKeys": e.filterKeys, "Index": index, "Payload": payload,
+	}
 }

@@ -90,6 +90,7 @@ type spec struct {
 	logFile        string
 	settings       []setting
 	tokens         map[string][]string // added by Token, with their rights
+	events         *eventLog           // of the cluster; nil for a real agent
 }
 
 // setting is a value of the configuration that an agent reports.
@@ -224,7 +225,8 @@ func MaxConns(n int) AgentOption {
 //
 // A server without a leader responds to Agent.Health of package nomad after 5 s. A log stream starts with its first
 // heartbeat after 1 s. An agent in server and client mode has its own address twice in its list of servers for the
-// first 15 s.
+// first 15 s. From version 1.11.2 on, an event stream that is refused stays silent for 15 s before it ends, and one that
+// its server gives up for a minute.
 func RealDelays() AgentOption { return agentOption(func(s *spec) { s.realDelays = true }) }
 
 // KnownServers sets the RPC addresses of the servers that an agent in client mode knows at first. Until it has reached

@@ -18,19 +18,19 @@ import (
 
 // order has the files of this package from top to bottom. Each uses only those below it.
 var order = strings.Fields(`
-	new.go cluster.go
+	new.go publish.go cluster.go
 	lifecycle.go agent.go
 	process.go clients.go
 	faults.go record.go error.go
 
 	route.go
-	self.go endpoints.go nodes.go events.go tools.go monitor.go profile.go
+	self.go endpoints.go nodes.go events.go namespaces.go tools.go monitor.go profile.go
 	rpc.go acl.go request.go response.go
 
 	servers.go pool.go log.go
 	model.go
 
-	options.go recorded.go certs.go network.go check.go
+	options.go eventlog.go recorded.go certs.go network.go check.go
 `)
 
 func TestOrder(t *testing.T) {

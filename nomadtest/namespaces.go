@@ -1,0 +1,55 @@
+package nomadtest
+
+import (
+	"encoding/json"
+	"net/http"
+	"path"
+)
+
+const defaultNamespace = "default"
+
+func (l *eventLog) namespaceNames() []string {
+	names := []string{defaultNamespace}
+	for _, n := range l.namespaces {
+		names = append(names, n.name)
+	}
+	return names
+}
+
+// namespaceDocuments returns the namespaces as agents send them, by name, and the index of their list.
+func (l *eventLog) namespaceDocuments() (documents map[string]any, index int) {
+	documents, index = map[string]any{defaultNamespace: constant("namespace")}, firstIndex
+	for _, n := range l.namespaces {
+		documents[n.name], index = n, int(n.index)
+	}
+	return documents, index
+}
+
+// MarshalJSON encodes a namespace with the same fields as the namespace default.
+func (n namespace) MarshalJSON() ([]byte, error) {
+	var document object
+	if err := json.Unmarshal(constant("namespace"), &document); err != nil {
+		return nil, err
+	}
+	document["Name"], document["Description"] = n.name, ""
+	document["CreateIndex"], document["ModifyIndex"] = n.index, n.index
+	return json.Marshal(document)
+}
+
+func (a *machine) serveNamespaces(r *http.Request) (any, error) {
+	documents, index := a.events.namespaceDocuments()
+	var items []any
+	for _, name := range sortedKeys(documents) {
+		items = append(items, documents[name])
+	}
+	return list(anyToken, index, items...)(a, r)
+}
+
+func (a *machine) serveNamespace(r *http.Request) (any, error) {
+	documents, index := a.events.namespaceDocuments()
+	name := path.Base(r.URL.Path)
+	if documents[name] == nil {
+		name = ""
+	}
+	return one(name, documents[name], index, "Namespace not found")(a, r)
+}
