@@ -1,4 +1,4 @@
-// Package watch follows a Nomad agent: the members of its gossip pool, its health and its log.
+// Package watch follows a Nomad agent: the members of its gossip pool, its health, its log and the events of its cluster.
 //
 //	for event, err := range watch.Members(ctx, client.Agent, watch.Options{}) {
 //		if err != nil {
@@ -14,10 +14,11 @@
 //   - [Members] reports which servers join, leave, fail and recover. Nomad takes most of a minute to notice a crash. There is no
 //     event for a lost quorum.
 //   - [Log] follows an agent's log through restarts. [LogSince] also returns earlier entries, and those written during an outage.
+//   - [Events] reports the changes of jobs, allocations, nodes and other objects, and says when some may be missing.
 //   - [UntilHealthy] waits for an agent that has just been started.
 //
-// A program that changes something in the cluster needs the first two: see the example Guard of Health. For jobs, allocations
-// and nodes, Nomad has blocking queries: see the example BlockingQuery.
+// A program that changes something in the cluster needs the first two: see the example Guard of Health. For the current
+// state of a single list or object, a blocking query is simpler than Events: see the example BlockingQuery.
 //
 // # Outages
 //
@@ -27,9 +28,9 @@
 // so its Outage comes after about 20 s; nomad.WithRetries shortens that.
 //
 // A loop ends with the error of the context, with ErrClosed if the Client was closed, or with ErrInvalidArgument for an argument
-// that cannot be used. Closing the Client does not end a log that is open: cancel the context.
+// that cannot be used. Closing the Client does not end a log or an event stream that is open: cancel the context.
 //
-// Events report the state as it was at the last poll. A change that is undone while the body of the loop is busy is not reported.
+// Members and Health report the state as it was at the last poll. A change that is undone while the body of the loop is busy is not reported.
 package watch
 
 import (
@@ -95,6 +96,12 @@ const (
 
 // The kind of most events of Log.
 const Entry Kind = "entry"
+
+// The kinds of events of Events.
+const (
+	Change Kind = "change" // an object has changed
+	Gap    Kind = "gap"    // changes may be missing: list the objects
+)
 
 // The kinds of events that report outages.
 const (

@@ -65,9 +65,9 @@ var structs = []any{
 	agentconfig.UI{}, agentconfig.UIContentSecurityPolicy{}, agentconfig.UILabel{}, agentconfig.UILink{},
 	agentconfig.Users{}, agentconfig.Vault{}, agentconfig.Version{}, agentconfig.Wait{},
 
-	watch.HealthEvent{}, watch.LogEvent{}, watch.LogOptions{}, watch.MemberEvent{}, watch.Options{},
+	watch.EventOptions{}, watch.StreamEvent{}, watch.HealthEvent{}, watch.LogEvent{}, watch.LogOptions{}, watch.MemberEvent{}, watch.Options{},
 	survey.Disagreement{}, survey.Region{}, survey.RegionServer{}, survey.Report{}, survey.Server{}, survey.View{},
-	nomadtest.Request{},
+	nomadtest.Event{}, nomadtest.Request{},
 }
 
 // handles are the exported types with state or behavior: clients, agents, streams and options.
@@ -85,7 +85,7 @@ var without = []string{
 
 // arguments are types that calls take but never return. They have no JSON encoding of their own, and
 // json/v2 does not encode durations.
-var arguments = []string{"nomad.MonitorExportOptions", "nomad.MonitorOptions", "nomad.ProfileOptions", "watch.LogOptions", "watch.Options"}
+var arguments = []string{"nomad.MonitorExportOptions", "nomad.MonitorOptions", "nomad.ProfileOptions", "nomadtest.Event", "watch.EventOptions", "watch.LogOptions", "watch.Options"}
 
 // TestEveryExportedTypeIsPrinted compares the lists of this file with the source of all packages that users can import.
 func TestEveryExportedTypeIsPrinted(t *testing.T) {

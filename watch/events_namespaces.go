@@ -1,0 +1,97 @@
+package watch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/nomad-go/nomad"
+)
+
+// namespaceWatch finds new namespaces. Since Nomad 1.9.6, a stream of all namespaces includes only those that existed when it was opened.
+type namespaceWatch struct {
+	once     *nomad.Client // without retries, for the list before a stream is opened
+	retrying *nomad.Client // for the blocking queries while it is open
+
+	// isRequired says that the options ask for all namespaces. Otherwise only the Client's namespace may be the wildcard, and a list
+	// that is refused, as by a proxy, is no reason to do without events.
+	isRequired bool
+
+	known  map[namespace]bool
+	index  uint64 // of the last list
+	hasNew bool   // a list has had a new namespace since refresh last said so
+}
+
+// namespace identifies a namespace. One that is deleted and created again is another one.
+type namespace struct {
+	Name        string
+	CreateIndex uint64
+}
+
+// newNamespaceWatch returns nil if new namespaces do not matter.
+func newNamespaceWatch(source *eventSource, client *nomad.Client, opts EventOptions) *namespaceWatch {
+	if !opts.mayIncludeNewNamespaces() {
+		return nil
+	}
+	return &namespaceWatch{once: source.client, retrying: client, isRequired: opts.Namespace == wildcard}
+}
+
+// refresh lists the namespaces before a stream is opened, and reports whether there is a new one.
+func (n *namespaceWatch) refresh(ctx context.Context) (bool, error) {
+	_, err := limited(ctx, func(ctx context.Context) (any, error) { return nil, n.list(ctx, n.once, url.Values{}) })
+	if n.endsStream(err) {
+		return false, err
+	}
+	hasNew := n.hasNew
+	n.hasNew = false
+	return hasNew, nil
+}
+
+// awaitNew returns errNewNamespace when a namespace has been created, or why that cannot be found out any more.
+func (n *namespaceWatch) awaitNew(ctx context.Context) error {
+	const minPoll = 250 * time.Millisecond // for a proxy that does not wait
+	for ctx.Err() == nil {
+		began := time.Now()
+		// The query waits no longer than the stream does for a heartbeat, so that a load balancer ends neither.
+		err := n.list(ctx, n.retrying, url.Values{"index": {strconv.FormatUint(n.index, 10)}, "wait": {"30s"}})
+		switch {
+		case n.hasNew:
+			return errNewNamespace
+		case errors.Is(err, nomad.ErrClosed):
+			<-ctx.Done() // an open stream outlives its Client
+		case n.endsStream(err):
+			return err
+		case err != nil:
+			pause(ctx, heartbeatLimit)
+		default:
+			pause(ctx, minPoll-time.Since(began))
+		}
+	}
+	return ctx.Err()
+}
+
+// endsStream reports whether the error of a list is an outage.
+func (n *namespaceWatch) endsStream(err error) bool {
+	return err != nil && (n.isRequired || errors.Is(err, nomad.ErrUnavailable))
+}
+
+// list lists the namespaces, and notes whether there is one that the previous list did not have. It asks for the state of the server
+// itself, which determines the namespaces of its streams, and which can be behind the leader's.
+func (n *namespaceWatch) list(ctx context.Context, client *nomad.Client, query url.Values) error {
+	query.Set("stale", "true")
+	var namespaces []namespace
+	res, err := client.Do(ctx, &nomad.Request{Path: namespacesPath, Query: query}, &namespaces)
+	if err != nil {
+		return fmt.Errorf("the namespaces of the event stream cannot be listed: %w", err)
+	}
+	current := make(map[namespace]bool, len(namespaces))
+	for _, ns := range namespaces {
+		current[ns] = true
+		n.hasNew = n.hasNew || !n.known[ns]
+	}
+	n.known, n.index = current, res.Index()
+	return nil
+}

@@ -1,0 +1,120 @@
+package watch
+
+import (
+	"fmt"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// DefaultMaxFrameSize is the default of EventOptions.MaxFrameSize, in bytes.
+const DefaultMaxFrameSize = 64 << 20
+
+// EventOptions select the events of Events. The zero value selects all topics in the Client's namespace.
+type EventOptions struct {
+	// Topics has the keys to follow by their topic, as in {"Job": {"web"}, "Node": nil}. No keys means all keys, and no topics means all
+	// topics. A key is the ID or name of an object. The ID of a job also selects its evaluations, allocations, deployments and services.
+	// Nomad cannot select a key that contains a colon.
+	//
+	// The topics are ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken, Allocation, CSIPlugin, CSIVolume, Deployment,
+	// Evaluation, HostVolume, Job, Node, NodePool, Operator, Service and Variable, or "*" alone for all of them. A version of Nomad
+	// that does not have a topic yet sends no events for it.
+	Topics map[string][]string
+
+	// Namespace is the namespace to follow, which need not exist yet, or "*" for all. Empty means the Client's namespace. Objects without
+	// a namespace, such as nodes, are reported in any case.
+	//
+	// Unless it names a single namespace, Events also follows the list of namespaces, on a second connection. When one is created, it
+	// opens the stream again and reports a Gap. Since Nomad 1.9.6, "*" requires a token with rights in every namespace.
+	Namespace string
+
+	// MaxFrameSize is how many bytes the events of a single write may have together. Larger ones are skipped and reported as a Gap. Events
+	// uses a small multiple of this much memory at most. 0 means DefaultMaxFrameSize.
+	MaxFrameSize int64
+}
+
+// wildcard stands for all topics, keys or namespaces.
+const wildcard = "*"
+
+// topicHasNamespaces has all topics of Nomad, and whether their objects belong to namespaces.
+var topicHasNamespaces = map[string]bool{
+	"ACLAuthMethod":  false,
+	"ACLBindingRule": false,
+	"ACLPolicy":      false,
+	"ACLRole":        false,
+	"ACLToken":       false,
+	"Allocation":     true,
+	"CSIPlugin":      false,
+	"CSIVolume":      true,
+	"Deployment":     true,
+	"Evaluation":     true,
+	"HostVolume":     true,
+	"Job":            true,
+	"Node":           false,
+	"NodePool":       false,
+	"Operator":       false,
+	"Service":        true,
+	"Variable":       true,
+	wildcard:         true,
+}
+
+// namespaceForm matches what Namespace may be.
+var namespaceForm = regexp.MustCompile(`^(\*|[a-zA-Z0-9-]{0,128})$`)
+
+// check refuses the options to which Nomad would respond with silence.
+func (o EventOptions) check() error {
+	if o.MaxFrameSize < 0 {
+		return fmt.Errorf("MaxFrameSize %d: want a number of bytes, or 0 for %d", o.MaxFrameSize, DefaultMaxFrameSize)
+	}
+	if !namespaceForm.MatchString(o.Namespace) {
+		return fmt.Errorf("Namespace %q: want up to 128 letters, digits and hyphens, or %q for all", o.Namespace, wildcard)
+	}
+	for _, topic := range slices.Sorted(maps.Keys(o.Topics)) {
+		if !has(topicHasNamespaces, topic) {
+			return fmt.Errorf("topic %q: want one of %s", topic, strings.Join(slices.Sorted(maps.Keys(topicHasNamespaces)), ", "))
+		}
+		if topic == wildcard && len(o.Topics) > 1 {
+			return fmt.Errorf("topic %q: want no other topic beside it", topic)
+		}
+		for _, key := range o.Topics[topic] {
+			if key == "" || strings.Contains(key, ":") {
+				return fmt.Errorf("key %q of the topic %s: want an ID or a name without a colon, or no keys for all", key, topic)
+			}
+		}
+	}
+	return nil
+}
+
+// query returns the query of the stream, without its index.
+func (o EventOptions) query() url.Values {
+	query := url.Values{}
+	if o.Namespace != "" {
+		query.Set("namespace", o.Namespace)
+	}
+	for _, topic := range slices.Sorted(maps.Keys(o.Topics)) {
+		keys := o.Topics[topic]
+		if len(keys) == 0 || slices.Contains(keys, wildcard) {
+			keys = []string{wildcard} // beside another key, Nomad would take it literally
+		}
+		for _, key := range keys {
+			query.Add("topic", topic+":"+key)
+		}
+	}
+	return query
+}
+
+// mayIncludeNewNamespaces reports whether events of a namespace that is created later may be wanted. The Client's namespace can be the
+// wildcard too.
+func (o EventOptions) mayIncludeNewNamespaces() bool {
+	if o.Namespace != "" && o.Namespace != wildcard {
+		return false
+	}
+	for topic := range o.Topics {
+		if topicHasNamespaces[topic] {
+			return true
+		}
+	}
+	return len(o.Topics) == 0
+}
