@@ -28,7 +28,7 @@ const (
 	heartbeatLimit = 40 * time.Second
 
 	// These are how long a stream may take to begin: before an Outage is reported, and after that. The Client gives each agent up to 30 s,
-	// because since Nomad 1.11.2 a refusal takes up to 20 s, and asks them one after the other.
+	// because since Nomad 1.11.2 a refusal can take that long, and asks them one after the other.
 	firstOpenLimit = 40 * time.Second
 	openLimit      = 2 * time.Minute
 
@@ -157,7 +157,7 @@ func (s *eventSource) request(ctx context.Context, index uint64) (io.ReadCloser,
 		err = failed.Err
 	}
 	if errors.Is(err, nomad.ErrStreamStalled) {
-		err = withMeanings(err, nomad.ErrUnavailable)
+		return nil, s.whySilent(ctx, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the event stream cannot be opened: %w", err)
@@ -167,6 +167,16 @@ func (s *eventSource) request(ctx context.Context, index uint64) (io.ReadCloser,
 		return nil, s.whyRefused(ctx, res.StatusCode)
 	}
 	return res.Body, nil
+}
+
+// whySilent explains a stream that has a status but no first heartbeat. Since Nomad 1.11.2 that is how an agent refuses a stream, until it
+// happens to close the connection. It is a temporary failure only if other requests fail too.
+func (s *eventSource) whySilent(ctx context.Context, err error) error {
+	if s.ask(ctx, &nomad.Request{Path: namespacesPath}) != nil {
+		return withMeanings(fmt.Errorf("the event stream cannot be opened: %w", err), nomad.ErrUnavailable)
+	}
+	const text = "the event stream has not begun, although the agent responds: the token may not read these topics, or a proxy buffers the stream"
+	return withMeanings(errors.New(text), nomad.ErrStreamStalled, nomad.ErrPermissionDenied)
 }
 
 // whyRefused repeats a request for a stream with Do, whose error says what a status means and has no secrets. If it is not refused a
@@ -186,7 +196,8 @@ func (s *eventSource) whyRefused(ctx context.Context, status int) error {
 // explain returns the leader's refusal of the token if that is why a stream has ended, and otherwise err. A stream ends in the same way for
 // a token that was deleted as for other reasons. Every valid token may list namespaces.
 func (s *eventSource) explain(ctx context.Context, err error) error {
-	if !errors.Is(err, nomad.ErrStreamEnded) && !errors.Is(err, nomad.ErrStreamStalled) {
+	hasEnded := errors.Is(err, nomad.ErrStreamEnded) || errors.Is(err, nomad.ErrStreamStalled)
+	if !hasEnded || errors.Is(err, nomad.ErrPermissionDenied) {
 		return err
 	}
 	refusal, ok := errors.AsType[*nomad.APIError](s.ask(ctx, &nomad.Request{Path: namespacesPath}))

@@ -266,12 +266,13 @@ func TestEventsWithoutAStream(t *testing.T) {
 		fault nomadtest.Fault
 		want  error
 	}{
-		"no broker":  {nomadtest.Status(500, "EventBroker not configured"), nomad.ErrUnsupported},
-		"a proxy":    {nomadtest.Status(502, "no backend for "+nomadtest.ManagementToken), nomad.ErrUnavailable},
-		"a web page": {nomadtest.Status(200, "<html>\n</html>\n"), nomad.ErrInvalidResponse},
-		"other JSON": {nomadtest.Status(200, `{"message":"log in"}`+"\n"), nomad.ErrInvalidResponse},
-		"it hangs":   {nomadtest.Stall(), nomad.ErrStreamStalled},
-		"a reset":    {nomadtest.Reset(), nomad.ErrUnavailable},
+		"no broker":        {nomadtest.Status(500, "EventBroker not configured"), nomad.ErrUnsupported},
+		"a proxy":          {nomadtest.Status(502, "no backend for "+nomadtest.ManagementToken), nomad.ErrUnavailable},
+		"a web page":       {nomadtest.Status(200, "<html>\n</html>\n"), nomad.ErrInvalidResponse},
+		"other JSON":       {nomadtest.Status(200, `{"message":"log in"}`+"\n"), nomad.ErrInvalidResponse},
+		"it hangs":         {nomadtest.Stall(), nomad.ErrStreamStalled},
+		"a silent refusal": {nomadtest.StallAfter(0), nomad.ErrPermissionDenied},
+		"a reset":          {nomadtest.Reset(), nomad.ErrUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -10,8 +10,6 @@ import (
 	"log"
 	"net/url"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -42,11 +40,8 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer client.Close()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
 	t := &table{jobs: map[string]job{}, out: os.Stdout}
-	t.run(ctx, client, *resync)
+	t.run(context.Background(), client, *resync)
 }
 
 // run starts over after each period of resync, and after a failure. Each round begins with a Gap, and so with a list.

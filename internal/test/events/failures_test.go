@@ -40,6 +40,13 @@ func TestFailures(t *testing.T) {
 	cluster, err := realcluster.Start(t.Context(), realcluster.Options{Binary: binary, ACLs: true})
 	require.NoError(t, err)
 	defer cluster.Close()
+	defer func() {
+		for _, server := range cluster.Servers() {
+			if t.Failed() {
+				t.Logf("the end of the log of %s:\n%s", server.Name, server.Log())
+			}
+		}
+	}()
 	newClient := func(opts ...nomad.Option) *nomad.Client {
 		client, err := cluster.Client(opts...)
 		require.NoError(t, err)
@@ -129,6 +136,7 @@ func TestFailures(t *testing.T) {
 				return err
 			})
 		}
+		jobs.awaitVoters()
 		scene()
 		require.NoError(t, cluster.AwaitHealthy(t.Context()))
 		jobs.awaitLastChange(three, one) // so that the next failure meets open streams
@@ -179,33 +187,47 @@ func newWriter(t *testing.T, client *nomad.Client) *writer {
 
 type object = map[string]any
 
-func registration(namespace, id, meta string) *nomad.Request {
+func newJob(namespace, id, meta string) object {
 	task := object{"Name": "task", "Driver": "exec", "Config": object{"command": "true"}}
-	job := object{"ID": id, "Namespace": namespace, "Meta": object{"meta": meta}, "TaskGroups": []object{{"Name": "group", "Tasks": []object{task}}}}
+	return object{"ID": id, "Namespace": namespace, "Meta": object{"meta": meta}, "TaskGroups": []object{{"Name": "group", "Tasks": []object{task}}}}
+}
+
+func registration(job object) *nomad.Request {
 	return &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs", Body: object{"Job": job}}
 }
 
-// change makes changes until n more have been confirmed. A stopped job that is registered again has two frames with the same index.
+// change makes changes until n more have been confirmed.
 func (w *writer) change(n int) {
 	for range n {
-		w.persist(func() error {
-			job := [2]string{w.namespaces[w.random.IntN(len(w.namespaces))], fmt.Sprint("job-", w.random.IntN(30))}
-			w.writes++
-			request, status := registration(job[0], job[1], fmt.Sprint(w.writes, w.padding)), "pending"
-			if w.runs[job] && w.random.IntN(3) == 0 {
-				request = &nomad.Request{Method: http.MethodDelete, Path: "/v1/job/" + job[1], Query: url.Values{"namespace": {job[0]}}}
-				status = "stopped"
-				if wire.Since(w.version, "1.11.3") && w.random.IntN(2) == 0 { // earlier versions do not mark a purge
-					request.Query.Set("purge", "true")
-					status = ""
-				}
-			}
-			err := w.send(request, job[0], status)
-			w.runs[job] = err == nil && status == "pending"
-			return err
-		})
+		w.persist(w.changeOne)
 		time.Sleep(10 * time.Millisecond)
 	}
+}
+
+// changeOne registers, stops or purges a job. A stopped job that is registered again has two frames with the same index.
+func (w *writer) changeOne() error {
+	namespace, number := w.namespaces[w.random.IntN(len(w.namespaces))], w.random.IntN(30)
+	id := fmt.Sprint("job-", number)
+	w.writes++
+	job, status := newJob(namespace, id, fmt.Sprint(w.writes, w.padding)), "pending"
+
+	// Only jobs without evaluations are purged, because Nomad 1.11.3 can crash if it has a plan for one. Earlier versions do not mark a purge.
+	mayBePurged := number < 8 && wire.Since(w.version, "1.11.3")
+	if mayBePurged {
+		job["Type"], job["ParameterizedJob"], status = "batch", object{}, "running"
+	}
+	request := registration(job)
+	isRemoval := w.runs[[2]string{namespace, id}] && w.random.IntN(3) == 0
+	if isRemoval {
+		query := url.Values{"namespace": {namespace}, "purge": {fmt.Sprint(mayBePurged)}}
+		request, status = &nomad.Request{Method: http.MethodDelete, Path: "/v1/job/" + id, Query: query}, "stopped"
+	}
+	if isRemoval && mayBePurged {
+		status = ""
+	}
+	err := w.send(request, namespace, status)
+	w.runs[[2]string{namespace, id}] = err == nil && !isRemoval
+	return err
 }
 
 func (w *writer) send(request *nomad.Request, namespace, status string) error {
@@ -236,11 +258,25 @@ func (w *writer) addNamespace() {
 	w.namespaces = append(w.namespaces, name)
 }
 
+// awaitVoters waits until one server may fail. Autopilot removes a server that has failed, and lets it vote again only after a while.
+func (w *writer) awaitVoters() {
+	w.persist(func() error {
+		var raft struct{ Servers []struct{ Voter bool } }
+		if _, err := w.client.Do(w.t.Context(), &nomad.Request{Path: "/v1/operator/raft/configuration"}, &raft); err != nil {
+			return err
+		}
+		if fmt.Sprint(raft.Servers) != "[{true} {true} {true}]" {
+			return fmt.Errorf("the servers that vote: %v", raft.Servers)
+		}
+		return nil
+	})
+}
+
 // awaitLastChange changes a job, and waits until the watches have reported that.
 func (w *writer) awaitLastChange(watchers ...*watcher) {
 	w.persist(func() error {
 		w.writes++
-		return w.send(registration("default", "last", fmt.Sprint(w.writes)), "default", "pending")
+		return w.send(registration(newJob("default", "last", fmt.Sprint(w.writes))), "default", "pending")
 	})
 	last := w.confirmed[len(w.confirmed)-1].index
 	for _, watcher := range watchers {

@@ -5,7 +5,6 @@ package events
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"sync"
 	"testing"
@@ -69,7 +68,7 @@ func TestTokens(t *testing.T) {
 					do(http.MethodDelete, policy, nil, nil)
 				case name == "expired":
 					time.Sleep(61 * time.Second)
-					_, err := admin.Do(ctx, registration("default", name, fmt.Sprint(began)), nil)
+					_, err := admin.Do(ctx, registration(newJob("default", name, "")), nil)
 					assert.NoError(t, err)
 				}
 			}
