@@ -33,7 +33,8 @@ import (
 // When a stream ends or cannot be opened, Events reports an Outage, tries again every second, and reports OutageOver when it has
 // succeeded. The Err of an Outage is ErrPermissionDenied for a token that was refused, was deleted or has expired. It is ErrUnavailable
 // for a temporary failure, together with ErrStreamEnded, or with ErrStreamStalled if no heartbeat has come for 40 s. If a failure that
-// looked temporary turns out not to be, there is a second Outage with the new reason.
+// looked temporary turns out not to be, there is a second Outage with the new reason. Since Nomad 1.11.2 an agent can take 30 s to
+// refuse a stream, and refuses it in the same way if enable_event_broker is off. Before that version, this setting is an ErrUnsupported.
 //
 // Events reads no more than one write ahead of the loop. A server ends the stream of a loop that falls too far behind, which is an Outage
 // and a Gap.

@@ -398,6 +398,14 @@ func TestEventsThatAreTooLarge(t *testing.T) {
 		cluster.Publish(large)
 		cluster.Publish(jobEvent("b"))
 		assert.ErrorIs(t, r.expect(t, "gap a gap b")[2].Err, nomad.ErrResponseTooLarge)
+		if testing.Short() {
+			return
+		}
+
+		large.Key, large.Object = "huge", map[string]string{"Meta": strings.Repeat("x", 21<<20)} // as when large jobs are collected
+		cluster.Publish(large)
+		r.expect(t, "gap")
+		recordEvents(t, cluster.Client("server-1"), jobsOfDefault).expect(t, "gap a large b huge")
 	})
 }
 

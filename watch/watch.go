@@ -24,7 +24,8 @@
 //
 // Failed polls do not end a loop. They are one event [Outage], and [OutageOver] when the agent responds again. If the Err of
 // an Outage is not ErrUnavailable, waiting rarely helps: the address, the token or a certificate is wrong. With several addresses
-// (nomad.WithAddresses) there is no outage while one of the agents can be used.
+// (nomad.WithAddresses) there is no outage while one of the agents can be used, except for the moment in which a stream moves
+// to another agent.
 //
 // A loop ends with the error of the context, with ErrClosed if the Client was closed, or with ErrInvalidArgument for an argument
 // that cannot be used. Closing the Client does not end a log or an event stream that is open: cancel the context.

@@ -67,7 +67,7 @@ var structs = []any{
 
 	watch.EventOptions{}, watch.StreamEvent{}, watch.HealthEvent{}, watch.LogEvent{}, watch.LogOptions{}, watch.MemberEvent{}, watch.Options{},
 	survey.Disagreement{}, survey.Region{}, survey.RegionServer{}, survey.Report{}, survey.Server{}, survey.View{},
-	nomadtest.Event{}, nomadtest.Request{},
+	nomadtest.Request{},
 }
 
 // handles are the exported types with state or behavior: clients, agents, streams and options.
@@ -77,15 +77,16 @@ var handles = []string{
 	"nomadtest.Injection", "nomadtest.Option", "nomadtest.Process", "survey.Option",
 }
 
-// without are the exported types that hold no secret: enumerations and interfaces.
+// without are the exported types that hold no secret: enumerations, interfaces, and data that a test makes up.
 var without = []string{
 	"nomad.LogLevel", "nomad.MemberStatus", "nomad.ProfileType", "nomad.Role", "watch.Kind",
 	"watch.HealthAgent", "watch.LogAgent", "watch.MembersAgent", "watch.StoredLogAgent",
+	"nomadtest.Event",
 }
 
 // arguments are types that calls take but never return. They have no JSON encoding of their own, and
 // json/v2 does not encode durations.
-var arguments = []string{"nomad.MonitorExportOptions", "nomad.MonitorOptions", "nomad.ProfileOptions", "nomadtest.Event", "watch.EventOptions", "watch.LogOptions", "watch.Options"}
+var arguments = []string{"nomad.MonitorExportOptions", "nomad.MonitorOptions", "nomad.ProfileOptions", "watch.EventOptions", "watch.LogOptions", "watch.Options"}
 
 // TestEveryExportedTypeIsPrinted compares the lists of this file with the source of all packages that users can import.
 func TestEveryExportedTypeIsPrinted(t *testing.T) {
