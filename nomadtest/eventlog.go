@@ -72,12 +72,11 @@ func (l *eventLog) wakeStreams() {
 	l.changed = make(chan struct{})
 }
 
-// start returns the number of the frame with which a stream begins. For an index that is too old that is the oldest frame, and for one in
-// the future the newest.
-func (b eventBuffer) start(index uint64) int {
+// since returns the frames with which a stream begins. For an index that is too old these are all, and for one in the future the newest.
+func (b eventBuffer) since(index uint64) []eventFrame {
 	i := slices.IndexFunc(b.frames, func(f eventFrame) bool { return f.index >= index })
 	if i < 0 {
 		i = max(len(b.frames)-1, 0)
 	}
-	return b.first + i
+	return b.frames[i:]
 }

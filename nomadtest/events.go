@@ -36,7 +36,8 @@ type subscription struct {
 	server   *machine
 	stopped  <-chan struct{} // closed when the server stops
 	restores int             // of the eventLog, when the stream was opened
-	next     int             // the number of the next frame
+	stored   []eventFrame    // what the server had when the stream was opened, as far as it has not been sent
+	next     int             // the number of the next frame after these
 }
 
 // streamEvents handles event/stream.
@@ -185,7 +186,8 @@ func (a *machine) replicateEvents() eventBuffer {
 // begin subscribes at a server. It is called with the lock.
 func (s *subscription) begin(server *machine, index uint64, namespace string) {
 	s.server, s.stopped, s.restores = server, server.runContext.Done(), server.events.restores
-	s.next = server.replicateEvents().start(index)
+	buffer := server.replicateEvents()
+	s.stored, s.next = buffer.since(index), buffer.first+len(buffer.frames)
 	switch {
 	case namespace != "*":
 		s.namespaces = []string{cmp.Or(namespace, defaultNamespace)}
@@ -218,8 +220,12 @@ func (s *subscription) take() (line *sentFrame, changed <-chan struct{}, reason 
 	case s.next < buffer.first:
 		return nil, nil, eventDropped
 	}
-	for _, f := range buffer.frames[s.next-buffer.first:] {
-		s.next++
+	for _, f := range slices.Concat(s.stored, buffer.frames[s.next-buffer.first:]) {
+		if len(s.stored) > 0 {
+			s.stored = s.stored[1:]
+		} else {
+			s.next++
+		}
 		var events []object
 		for _, e := range f.events {
 			for range s.matches(e) {

@@ -188,6 +188,9 @@ func conformEvents(t *testing.T, server eventServer) {
 		return openEvents(t, server.client, fmt.Sprintf(format, args...))
 	}
 
+	// A stream that begins at the oldest frame of a real server can be ended by the next write.
+	openAtEnd := func(query string) *rawStream { return open("%s&index=%d", query, math.MaxInt32) }
+
 	// Where a stream begins.
 	live := open("topic=Job")
 	var indexes []uint64
@@ -209,7 +212,7 @@ func conformEvents(t *testing.T, server eventServer) {
 	assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
 
 	// A job that is purged.
-	purges := open("topic=Job:job-0&topic=Job:after")
+	purges := openAtEnd("topic=Job:job-0&topic=Job:after")
 	server.purge("job-0")
 	server.register("default", "after", "")
 	switch {
@@ -222,7 +225,7 @@ func conformEvents(t *testing.T, server eventServer) {
 
 	// A namespace that is created later.
 	const both = "topic=Job:there&topic=Job:here"
-	all, named, standard := open(both+"&namespace=*"), open(both+"&namespace=later"), open(both)
+	all, named, standard := openAtEnd(both+"&namespace=*"), openAtEnd(both+"&namespace=later"), openAtEnd(both)
 	server.addNamespace("later")
 	server.register("later", "there", "")
 	server.register("default", "here", "")
@@ -245,7 +248,7 @@ func conformEvents(t *testing.T, server eventServer) {
 	secret, revoke := server.addToken()
 	doomed, err := server.client.With(nomad.WithToken(secret))
 	require.NoError(t, err)
-	stream := openEvents(t, doomed, "topic=Job:none")
+	stream := openEvents(t, doomed, fmt.Sprint("topic=Job:none&index=", math.MaxInt32))
 	revoke()
 	_, text := stream.rest(isSilent)
 	assert.Equal(t, says("subscription closed by server, client should resubscribe"), text)
@@ -253,7 +256,7 @@ func conformEvents(t *testing.T, server eventServer) {
 	assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
 
 	// A reader that falls behind. The large jobs fill the buffers of the connection.
-	slow := open("topic=Job&index=%d", math.MaxInt32)
+	slow := openAtEnd("topic=Job")
 	for i := range 40 {
 		server.register("default", fmt.Sprint("large-", i), strings.Repeat("x", 512<<10))
 	}
@@ -265,7 +268,7 @@ func conformEvents(t *testing.T, server eventServer) {
 	assert.False(t, strings.Contains(lines, "small-"), "the stream has skipped frames, or has not been ended")
 
 	// A restore.
-	stream = open("topic=Job:none")
+	stream = openAtEnd("topic=Job:none")
 	server.restore()
 	_, text = stream.rest(isSilent)
 	assert.Equal(t, says("subscription closed by server, client should resubscribe"), text)

@@ -69,7 +69,7 @@ func (o EventOptions) check() error {
 		return fmt.Errorf("MaxFrameSize %d: want a number of bytes, or 0 for %d", o.MaxFrameSize, DefaultMaxFrameSize)
 	}
 	if !namespaceForm.MatchString(o.Namespace) {
-		return fmt.Errorf("Namespace %q: want up to 128 letters, digits and hyphens, or %q for all", o.Namespace, wildcard)
+		return fmt.Errorf("namespace %q: want up to 128 letters, digits and hyphens, or %q for all", o.Namespace, wildcard)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(o.Topics)) {
 		if !has(topicHasNamespaces, topic) {

@@ -521,7 +521,7 @@ func TestEventOptionsThatAreRefused(t *testing.T) {
 		`key "a:b" of the topic Job`: {Topics: map[string][]string{"Job": {"a:b"}}},
 		`key "" of the topic Job`:    {Topics: map[string][]string{"Job": {""}}},
 		`no other topic`:             {Topics: map[string][]string{"Job": nil, "*": {"web"}}},
-		`Namespace "prod-*"`:         {Namespace: "prod-*"},
+		`namespace "prod-*"`:         {Namespace: "prod-*"},
 		`MaxFrameSize -1`:            {MaxFrameSize: -1},
 	} {
 		err := firstError(server.Client(), opts)
