@@ -15,6 +15,7 @@ import (
 type agents struct {
 	region
 	outages outages
+	leaders leaders
 
 	inUse  atomic.Pointer[report]
 	failed atomic.Bool                         // a request has failed since the last check
@@ -83,11 +84,15 @@ func (a *agents) change(old, next *report) {
 // ask sends a request to an agent. With several addresses, that is the agent in use. If the request fails there, each of the others gets it once, as far as
 // request.after allows that.
 func (a *agents) ask(ctx context.Context, r *request, send attempt) (*http.Response, error) {
-	r.agent, r.areNomad = r.named, &a.areNomad
+	r.agent = r.named
+	if r.agent != nil {
+		return send(ctx, r)
+	}
 	if !a.hasFailover() {
 		r.agent = a.given[0]
-	}
-	if r.agent != nil {
+		if r.mayWaitForOldLeader(ctx) {
+			return a.leaders.send(ctx, a.transport, r, send)
+		}
 		return send(ctx, r)
 	}
 	var err error
@@ -98,7 +103,7 @@ func (a *agents) ask(ctx context.Context, r *request, send attempt) (*http.Respo
 			return res, err
 		}
 		if !errors.Is(err, errLeft) {
-			return a.askOthers(ctx, r, send, answer{agent: r.agent, res: res, err: r.error(err)})
+			return a.failOver(ctx, r, send, answer{agent: r.agent, res: res, err: r.error(err)})
 		}
 		// The agent was left while the request waited for it, so the request goes to the one that is in use now.
 	}
@@ -111,6 +116,22 @@ type answer struct {
 	res   *http.Response
 	err   error
 	took  time.Duration
+}
+
+// failOver sends a request to the other agents. If the agent in use has got it and is in trouble, so may the others be, and that counts as a retry.
+func (a *agents) failOver(ctx context.Context, r *request, send attempt, first answer) (*http.Response, error) {
+	if !errors.Is(first.err, ErrUnavailable) || isUnsent(first.err) {
+		return a.askOthers(ctx, r, send, first)
+	}
+	budget := a.transport.budgets.get(r.budgetKey(atOtherAgents))
+	waiting, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	if !budget.await(waiting) {
+		return first.res, first.err
+	}
+	res, err := a.askOthers(ctx, r, send, first)
+	budget.settle(errors.Is(err, ErrUnavailable))
+	return res, err
 }
 
 // askOthers sends a request to the other agents that see a leader, until one can do it. If none can, the response of the first one counts, or else all
@@ -131,6 +152,9 @@ func (a *agents) askOthers(ctx context.Context, r *request, send attempt, first 
 		}
 		r.agent = agent
 		res, err := send(ctx, r)
+		if err == nil && r.endless && a.discovery != nil {
+			go a.discoverWhile(ctx, r.settings)
+		}
 		if others, _ := r.after(err); !others {
 			drop(first.res)
 			return res, err
@@ -151,12 +175,15 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 	if a.failed.Swap(false) {
 		maxAge = 50 * time.Millisecond // of a check that other requests have begun, because they failed too
 	}
+	r.agent = a.inUse.Load().agent
 	checked, ok := a.check(ctx, r.settings, maxAge)
+	if deadline, has := ctx.Deadline(); !ok || has && !time.Now().Before(deadline) {
+		<-ctx.Done() // The time was spent on the agent that was checked, so the error names that one, and not one that was never asked.
+		return nil, failure{error: causeOf(ctx), unsent: true}
+	}
 	current := a.inUse.Load()
 	r.agent = current.agent
 	switch {
-	case !ok:
-		return nil, failure{error: causeOf(ctx), unsent: true}
 	case checked == nil:
 		return nil, ErrClosed
 	case checked.agent == r.agent && !checked.isAdmitted:
@@ -209,9 +236,16 @@ func (a *agents) checkWhile(waiting context.Context, r *request, current *report
 	}
 }
 
+// discoverWhile keeps the list of servers up to date while a stream is open at another agent than the one in use. It may be the program's only request.
+func (a *agents) discoverWhile(stream context.Context, s *settings) {
+	for sleep(stream, time.Second); stream.Err() == nil; sleep(stream, trusted) {
+		a.check(stream, s, time.Second)
+	}
+}
+
 // askLeader sends a request for the leader that only the leader answers. Servers go on naming one for a second or two after it has died.
 func (a *agents) askLeader(r *request) error {
-	ctx, cancel := withLimit(a.transport.open, probeLimit)
+	ctx, cancel := withLimit(a.transport.open, leaderWait+probeLimit) // a slow agent is no outage, and one without a leader says so by itself
 	defer cancel()
 	ask := func(ctx context.Context, r *request) (*http.Response, error) {
 		return a.ask(ctx, r, a.transport.attempt)

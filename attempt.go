@@ -6,8 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
@@ -52,9 +50,7 @@ func (t *transport) exchange(ctx context.Context, r *request) (res *http.Respons
 	if err != nil {
 		return nil, false, transportError(ctx, began, r.wait, err)
 	}
-	if r.areNomad != nil && !r.areNomad.Load() && showsNomad(res.Header) {
-		r.areNomad.Store(true)
-	}
+	r.marks.note(res.Header)
 	if !t.isFromServer(ctx, r, res) {
 		return res, false, failure{error: errMadeUp, passes: true}
 	}
@@ -65,21 +61,13 @@ func (t *transport) exchange(ctx context.Context, r *request) (res *http.Respons
 	return res, false, r.receive(ctx, res)
 }
 
-// showsNomad reports whether a response has the marks of Nomad's API: what a server knows of its leader, or the header that agents add to every response. A
-// Client sends questions of its own to a single address only after that, because the fake agents of tests, and other servers, do not expect them.
-func showsNomad(header http.Header) bool {
-	isWebPage := strings.HasPrefix(header.Get("Content-Type"), "text/html")
-	return header.Get("X-Nomad-KnownLeader") != "" || slices.Contains(header["Vary"], "Accept-Encoding") && !isWebPage
-}
-
 // isFromServer reports whether a response can be used, and asks the agent if that is in doubt.
 func (t *transport) isFromServer(ctx context.Context, r *request, res *http.Response) bool {
 	trust := r.trustIn(res)
 	if trust != isDoubtful {
 		return trust == isGenuine
 	}
-	canAsk := r.areNomad != nil && r.areNomad.Load()
-	return !canAsk || !t.isBeingStopped(ctx, r)
+	return !r.marks.showServer() || !t.isBeingStopped(ctx, r)
 }
 
 // isBeingStopped reports whether the agent that has responded to a request is a client agent that is being stopped, or is gone. If it is not, it was not being
@@ -170,3 +158,6 @@ func (r *request) log(ctx context.Context, began time.Time, res *http.Response, 
 	}
 	logger.LogAttrs(ctx, slog.LevelDebug, "nomad request", attrs...)
 }
+
+// probeLimit is how long an agent has to answer a question that takes it a millisecond.
+const probeLimit = time.Second

@@ -24,7 +24,7 @@ func hold(res *http.Response) (text []byte, isHeld bool) {
 	if held, ok := res.Body.(*heldBody); ok {
 		return held.buffer.Bytes(), true
 	}
-	if res.ContentLength < 0 || res.ContentLength > maxHeld {
+	if res.ContentLength <= 0 || res.ContentLength > maxHeld { // the transports of tests often leave it 0, also for a stream
 		return nil, false
 	}
 	buffer := buffers.Get().(*bytes.Buffer)

@@ -20,7 +20,19 @@ type retryBudget struct {
 }
 
 // budgetKey names the requests that share a retryBudget. With one for all, a region or an endpoint that keeps failing would take the retries of the others.
-type budgetKey struct{ address, region, resource string }
+type budgetKey struct {
+	address, region, resource string
+	use                       budgetUse
+}
+
+// budgetUse is a kind of retry. Each has a budget of its own, so that those which fail all through an outage leave enough for the ones that wait for its end.
+type budgetUse int
+
+const (
+	afterWaiting budgetUse = iota
+	withoutWaiting
+	atOtherAgents
+)
 
 // left returns how many retries can begin. The caller holds mu.
 func (b *retryBudget) left() int {

@@ -102,6 +102,7 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 	if c.transport.open.Err() != nil {
 		return nil, ErrClosed
 	}
+	r.marks = &c.agents.marks
 	var last answer // the failure of the attempt before, if there was one
 	for {
 		err := c.agents.awaitTurn(ctx, r, last)

@@ -104,6 +104,9 @@ func (c Client) Format(f fmt.State, _ rune) { io.WriteString(f, c.String()) }
 // first address go to the agent in use.
 func (c *Client) Address() string { return c.address() }
 
+// Namespace returns the namespace of WithNamespace or NOMAD_NAMESPACE, or "" if the Client has none.
+func (c *Client) Namespace() string { return c.namespace }
+
 // Do sends a request to any endpoint of Nomad's API and decodes the JSON document of the response into out.
 //
 //	var jobs []Job
@@ -115,7 +118,7 @@ func (c *Client) Address() string { return c.address() }
 // If there is an error, out does not change and the Response is nil. The exception is an unhealthy cluster at
 // /v1/operator/autopilot/health: the error is ErrUnhealthy, and out says what is wrong.
 //
-// For a response that does not end, such as an event stream, use HTTPClient.
+// For the event stream use watch.Events, and for other responses that do not end, HTTPClient.
 func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, error) {
 	if err := checkOut(out); err != nil {
 		return nil, err

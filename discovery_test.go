@@ -172,7 +172,7 @@ func TestDiscoveryKeepsGiven(t *testing.T) {
 }
 
 // TestDiscoveryOfStranger gives the IP address of a server to somebody else: that of the first address, of the server in use, or of another one. Whatever
-// the stranger responds, it gets no request and no secret.
+// the stranger responds, it gets no request and no token.
 func TestDiscoveryOfStranger(t *testing.T) {
 	itself := func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) { next(w, r) }
 	for _, respond := range []nomadtest.Fault{itself, nomadtest.Status(429, "rate limited"), nomadtest.Status(500, "No cluster leader"), nomadtest.Stall()} {
@@ -182,7 +182,10 @@ func TestDiscoveryOfStranger(t *testing.T) {
 				stranger := nomadtest.New(t).Agent("server-1")
 				stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 					assert.True(t, strings.HasPrefix(r.URL.Path, "/v1/status/"), r.URL.Path)
-					assert.Empty(t, r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Key"))
+					assert.Empty(t, r.Header.Get("X-Nomad-Token"))
+					if n > 1 { // a proxy at the address that was given may require them for the check too
+						assert.Empty(t, r.Header.Get("Authorization")+r.Header.Get("X-Key"))
+					}
 					respond(w, r, next)
 				})
 				h := hostsOf(cluster)
@@ -268,4 +271,78 @@ func TestWithDiscovery(t *testing.T) {
 		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
 		assert.ErrorContains(t, err, want)
 	}
+}
+
+// TestDiscoveryOfLastServer replaces the only server of a region while a program reads each second.
+func TestDiscoveryOfLastServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t)
+		h := hostsOf(cluster)
+		client := h.client(t)
+		h.replace(cluster, []int{1}, func() {
+			for range 15 {
+				require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+				time.Sleep(time.Second)
+			}
+		})
+	})
+}
+
+// TestDiscoveryOfLastServerShrunk shrinks a region to the server whose address the program has given.
+func TestDiscoveryOfLastServerShrunk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(2))
+		client := hostsOf(cluster).client(t)
+		nameOf(t, client)
+		cluster.Agent("server-2").Leave()
+		time.Sleep(time.Minute)
+		assert.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		time.Sleep(time.Minute)
+	})
+}
+
+// TestDiscoveryWithPassword has a proxy on each server that requires a password.
+func TestDiscoveryWithPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		for _, agent := range cluster.Agents() {
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if r.Header.Get("Authorization") == "" {
+					w.WriteHeader(http.StatusUnauthorized)
+					return
+				}
+				next(w, r)
+			})
+		}
+		client := hostsOf(cluster).client(t, nomad.WithBasicAuth("user", "password"))
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		time.Sleep(11 * time.Second)
+		assert.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+	})
+}
+
+// TestDiscoveryWithReopenedStream has a program that only reads a stream, and opens it again when it ends, while all servers are replaced.
+func TestDiscoveryWithReopenedStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		h := hostsOf(cluster)
+		client := h.client(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		var reader sync.WaitGroup
+		reader.Go(func() {
+			for ctx.Err() == nil {
+				log, err := client.Agent.Monitor(ctx, nomad.MonitorOptions{})
+				if err == nil {
+					io.Copy(io.Discard, log)
+					log.Close()
+				}
+				time.Sleep(time.Second)
+			}
+		})
+		h.replace(cluster, []int{1, 3, 2}, func() { time.Sleep(time.Minute) })
+		assert.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		cancel()
+		reader.Wait()
+		time.Sleep(time.Minute)
+	})
 }

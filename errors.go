@@ -81,10 +81,10 @@ var (
 	// changes the method, or the body is an io.Reader, which can be sent only once.
 	ErrRedirect = errors.New("nomad: redirect refused")
 
-	// ErrStreamEnded reports that a live log has ended, because the agent was stopped or the connection was lost.
+	// ErrStreamEnded reports that a live log or the stream of watch.Events has ended, because the agent was stopped or the connection was lost.
 	ErrStreamEnded = errors.New("nomad: the stream has ended")
 
-	// ErrStreamStalled reports that nothing has arrived on a log for 10 s, or on an event stream for 75 s.
+	// ErrStreamStalled reports that nothing has arrived on a log for 10 s, or on an event stream for 75 s (40 s in watch.Events).
 	ErrStreamStalled = errors.New("nomad: the stream has stalled")
 
 	// ErrClosed reports a request on a closed Client, or a read from a closed stream.
@@ -231,9 +231,12 @@ func (f failures) Unwrap() error { return f[0] }
 // errLeft is why a request ends that waits for an agent which is no longer in use, or which may wait for an old leader.
 var errLeft = errors.New("nomad: another agent is in use")
 
+// errNewLeader is why a request ends that a single agent may have passed on to an old leader.
+var errNewLeader = errors.New("nomad: the leader has changed before there was a response")
+
 // cause is why this package, and not the program, has ended the context of a request.
 type cause struct {
-	err   error         // context.DeadlineExceeded, ErrStreamStalled, ErrClosed or errLeft
+	err   error         // context.DeadlineExceeded, ErrStreamStalled, ErrClosed, errLeft or errNewLeader
 	limit time.Duration // that was reached, if any
 }
 
@@ -251,7 +254,7 @@ func (c *cause) Unwrap() error { return c.err }
 
 // Is reports that the time limit can be one of an agent that hangs. That of the program's context is not.
 func (c *cause) Is(target error) bool {
-	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errLeft)
+	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errLeft || c.err == errNewLeader)
 }
 
 // withLimit returns a context that ends after a limit of this package.

@@ -82,3 +82,14 @@ func secretsOf(header http.Header) (secrets []string) {
 	_, password, _ := (&http.Request{Header: header}).BasicAuth()
 	return append(secrets, password)
 }
+
+// hideIdempotencyKey keeps an http.Transport from repeating a change by itself, which it does if it finds one of these headers. Nomad ignores them. They are still
+// sent, in lower case.
+func hideIdempotencyKey(header http.Header) {
+	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values, has := header[name]; has {
+			header[strings.ToLower(name)] = values
+			delete(header, name)
+		}
+	}
+}

@@ -68,7 +68,7 @@ func (c *caller) attemptEvents(ctx context.Context, r *request) (*http.Response,
 // whyNoEvents explains an event stream that did not begin. If the agent cannot reach a server of the stream's region, that is the reason. Otherwise the error
 // is of the given kind.
 func (c *caller) whyNoEvents(ctx context.Context, r *request, kind error) error {
-	if r.targetRegion() != "" || c.agents.areNomad.Load() {
+	if r.targetRegion() != "" || r.marks.showAgent() {
 		limited, cancel := withLimit(ctx, 2*leaderWait)
 		defer cancel()
 		question := r.question(leaderPath, stale)

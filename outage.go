@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 const (
@@ -14,9 +16,12 @@ const (
 	failureMemory = 30 * time.Second       // how long a failed request is a reason for a check
 )
 
+// leaderWait is how long a server holds a request while there is no leader. It goes on doing so when the connection has been lost.
+const leaderWait = 5 * time.Second
+
 // outages finds out whether a region is in an outage: whether its leader cannot be reached, as during an election.
 //
-// Only a check says so, and only for the quarter of a second until the next one. Requests that fail are no more than a reason to check. So an outage needs no
+// Only a check says so, and only until the next one. Requests that fail are no more than a reason to check. So an outage needs no
 // end, and a region or a path that fails holds back no requests for others.
 type outages struct {
 	regions    table[string, regionState] // by name; "" is the agent's own
@@ -28,8 +33,9 @@ type regionState struct {
 	check sharedCheck[error] // why the leader cannot be reached, or nil
 
 	mu          sync.Mutex
-	failures    int // of requests, since the leader was last reached
+	failures    int // of requests and checks, since the leader was last reached
 	lastFailure time.Time
+	reason      error // of the last failure
 }
 
 // note notes what has come of a request.
@@ -38,7 +44,7 @@ func (o *outages) note(r *request, res *http.Response, err error) {
 	case r.named != nil: // that agent says nothing about the one in use
 	case errors.Is(err, ErrUnavailable):
 		o.anyFailure.Store(true)
-		o.regions.get(r.targetRegion()).addFailure()
+		o.regions.get(r.targetRegion()).addFailure(r.error(err))
 	case err == nil && o.anyFailure.Load() && r.hasReachedLeader(res):
 		o.regions.get(r.targetRegion()).forgetFailures()
 	}
@@ -49,14 +55,14 @@ func (r *request) hasReachedLeader(res *http.Response) bool {
 	return res.Header.Get("X-Nomad-Index") != "" && !r.isStale()
 }
 
-func (s *regionState) addFailure() {
+func (s *regionState) addFailure(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if time.Since(s.lastFailure) > failureMemory {
 		s.failures = 0
 	}
 	s.failures++
-	s.lastFailure = time.Now()
+	s.lastFailure, s.reason = time.Now(), reason
 }
 
 func (s *regionState) forgetFailures() {
@@ -65,40 +71,71 @@ func (s *regionState) forgetFailures() {
 	s.failures = 0
 }
 
-// needsCheck reports whether there may be an outage. A single failure, such as a lost connection, is cheaper to retry than to look into.
-func (s *regionState) needsCheck() bool {
+// suspicion returns why there may be an outage, or nil. A single failure, such as a lost connection, is cheaper to retry than to look into.
+func (s *regionState) suspicion() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.failures > 1 && time.Since(s.lastFailure) <= failureMemory
+	if s.failures < 2 || time.Since(s.lastFailure) > failureMemory {
+		return nil
+	}
+	return s.reason
 }
 
 // mayConcern reports whether there may be an outage in the region of a request.
 func (o *outages) mayConcern(r *request) bool {
-	return o.anyFailure.Load() && o.regions.get(r.targetRegion()).needsCheck()
+	return o.anyFailure.Load() && o.regions.get(r.targetRegion()).suspicion() != nil
 }
 
 // await waits while a region is in an outage. All requests that wait share their checks, for which askLeader sends a request to the leader. It returns nil if
-// there is no outage any more, or else, when the context has ended, what the last check has found.
+// there is no outage any more, or else, when the context has ended, what has failed last.
 func (o *outages) await(ctx context.Context, region string, askLeader func() error) error {
 	state := o.regions.get(region)
-	outage := errUnchecked
-	for state.needsCheck() {
-		found, ok := state.check.get(ctx, youngerThan[error](checkPause), askLeader)
-		if !ok {
-			return outage
-		}
-		if !showsOutage(found) {
-			state.forgetFailures()
+	check := func() error { return state.judge(askLeader()) }
+	for {
+		suspicion := state.suspicion()
+		if suspicion == nil {
 			return nil
 		}
-		outage = found
+		outage, ok := state.check.get(ctx, youngerThan[error](checkPause), check)
+		if !ok {
+			return suspicion
+		}
+		if outage == nil {
+			return nil
+		}
 		sleep(ctx, checkPause)
 		if ctx.Err() != nil {
 			return outage
 		}
 	}
-	return nil
 }
 
-// errUnchecked is why a request has waited if its time was over before the first check was.
-var errUnchecked error = failure{error: errors.New("other requests have failed, and the leader has not responded since"), passes: true}
+// judge notes the error of a check, and returns it if it shows an outage. A lost connection does so only if the requests have been lost too, as behind a load
+// balancer for TCP. A region to which there is no path has no server that runs: had it not existed, the requests would not have failed temporarily.
+func (s *regionState) judge(err error) error {
+	isLostLikeRequests := agentconn.IsLost(err) && agentconn.IsLost(s.suspicion())
+	if !showsOutage(err) && !isLostLikeRequests && !isNoPath(err) {
+		s.forgetFailures()
+		return nil
+	}
+	s.addFailure(err)
+	return err
+}
+
+// FailFast returns a context whose calls do not wait for a cluster that is down or elects a leader. It is for programs that want to know how things are, such
+// as probes and dashboards. The calls still fail over to other agents, and are retried after short pauses.
+//
+//	members, err := client.Agent.Members(nomad.FailFast(ctx))
+//
+// It also works for requests through HTTPClient. Agent.Health and Status.Leader always fail fast.
+func FailFast(ctx context.Context) context.Context {
+	return context.WithValue(ctx, failFastKey{}, true)
+}
+
+type failFastKey struct{}
+
+// waitsForCluster reports whether a request waits through an outage. None does until Nomad has responded: see marks.
+func (r *request) waitsForCluster(ctx context.Context) bool {
+	wantsPresentState := r.isAboutHealth() || r.named != nil || ctx.Value(failFastKey{}) != nil
+	return r.marks.showAgent() && !wantsPresentState
+}

@@ -12,27 +12,6 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// repetition says when a request may be sent again if an agent may have acted on it.
-type repetition int
-
-const (
-	never repetition = iota
-	afterPause
-	atOnce
-)
-
-// repetition returns the class of a request. Nomad recognizes a dispatch by its idempotency token, but only once the earlier attempt has ended. Two at the same
-// moment make two jobs, or from Nomad 1.11.2 on name a job that does not exist. That holds also if the program calls the request idempotent.
-func (r *request) repetition() repetition {
-	switch {
-	case r.query.Get("idempotency_token") != "" && dispatchPath.MatchString(r.path):
-		return afterPause
-	case r.idempotent:
-		return atOnce
-	}
-	return never
-}
-
 // after decides what follows a failed attempt: with others, other agents get the request at once, and with again, it is sent again after a pause.
 func (r *request) after(err error) (others, again bool) {
 	if err == nil || r.upload.hasBegun() { // the part of the body that was read is gone

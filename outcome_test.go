@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -205,4 +206,46 @@ func TestUnknownResultOfOthers(t *testing.T) {
 		assert.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.Equal(t, nomad.DefaultTimeout, time.Since(began))
 	})
+}
+
+// TestIdempotencyKeyWithOwnTransport has a change with a header for which net/http repeats a request whose connection is lost.
+func TestIdempotencyKeyWithOwnTransport(t *testing.T) {
+	var dispatches atomic.Int32
+	fake := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		if r.Method == http.MethodPut && dispatches.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		io.WriteString(w, `{"DispatchedJobID":"pay/1"}`)
+	}))
+	defer fake.Close()
+	client, err := nomad.NewClient(nomad.WithAddress(fake.URL), nomad.WithHTTPClient(fake.Client()))
+	require.NoError(t, err)
+	defer client.Close()
+	require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+	dispatch := &nomad.Request{Method: "PUT", Path: "/v1/job/pay/dispatch", Header: http.Header{"Idempotency-Key": {"a"}}, Body: []byte("{}")}
+	_, err = client.Do(t.Context(), dispatch, nil)
+	assert.EqualValues(t, 1, dispatches.Load(), "the error is %v", err)
+}
+
+// TestOutcomeWithIdempotencyKey is like TestIdempotencyKeyWithOwnTransport, with an agent that ends after it has run the change.
+func TestOutcomeWithIdempotencyKey(t *testing.T) {
+	fake := httptest.NewUnstartedServer(nil)
+	fake.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		if r.Method == http.MethodPut {
+			fake.Listener.Close()
+			panic(http.ErrAbortHandler)
+		}
+		io.WriteString(w, `[{"ID":"pay"}]`)
+	})
+	fake.Start()
+	defer fake.Close()
+	client, err := nomad.NewClient(nomad.WithAddress(fake.URL), nomad.WithHTTPClient(fake.Client()), nomad.WithRetries(0))
+	require.NoError(t, err)
+	defer client.Close()
+	require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+	dispatch := &nomad.Request{Method: "PUT", Path: "/v1/job/pay/dispatch", Header: http.Header{"Idempotency-Key": {"a"}}, Body: []byte("{}")}
+	_, err = client.Do(t.Context(), dispatch, nil)
+	assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
 }

@@ -20,8 +20,8 @@ type region struct {
 	discovery *discovery // nil without WithDiscovery
 	transport *transport
 
-	known    atomic.Pointer[roster] // nil until an agent that was admitted has named its servers
-	areNomad atomic.Bool            // a response has shown that Nomad is behind the addresses: see showsNomad
+	known atomic.Pointer[roster] // nil until an agent that was admitted has named its servers
+	marks marks
 }
 
 // roster is what an agent has said about the servers of the region.
@@ -87,16 +87,13 @@ func (g *region) hear(ctx context.Context, s *settings, agent *url.URL, limit ti
 	return said
 }
 
-// probeLimit is how long an agent has to answer a question that takes it a millisecond.
-const probeLimit = time.Second
-
 // query asks an agent what it knows by itself about a region, by default its own. That requires no token and no leader.
 func (g *region) query(ctx context.Context, s *settings, agent *url.URL, path, region string, out any) error {
-	if g.isDiscovered(agent) {
+	if !slices.Contains(g.given, agent) {
 		s = s.withoutHeaders()
 	}
 	r := s.newRequest(&endpoint{name: "WithAddresses", method: http.MethodGet, path: path}, stale)
-	r.agent, r.region, r.areNomad = agent, region, &g.areNomad
+	r.agent, r.region, r.marks = agent, region, &g.marks
 	return r.fetch(ctx, g.transport.attempt, out)
 }
 
@@ -134,11 +131,11 @@ func (g *region) definesRegion(agent *url.URL, isInUse bool) bool {
 	return isInUse || isFirst && g.discovery != nil
 }
 
-// namesKnownServer reports whether an agent names one of the servers of the region. For a discovered one it is not enough to name itself, if there are others:
-// so does a server of another cluster that has been given the same IP address.
+// namesKnownServer reports whether an agent names one of the servers of the region. For a discovered one it is not enough to name itself: so does a server of
+// another cluster that has been given the same IP address. That holds unless the region is so small that one server which leaves can leave it alone.
 func (g *region) namesKnownServer(known *roster, said statement) bool {
 	servers := said.servers
-	if g.isDiscovered(said.agent) && len(known.servers) > 1 {
+	if g.isDiscovered(said.agent) && len(known.servers) > 2 {
 		servers = slices.DeleteFunc(slices.Clone(servers), func(server string) bool { return ipOf(server) == said.agent.Hostname() })
 	}
 	return overlap(servers, known.servers)
@@ -150,16 +147,16 @@ func overlap(a, b []string) bool {
 
 // admitAtStart decides about an agent while the first address has not said what the region is, because it is down or has not joined yet.
 //
-// An agent of the region that the options name is admitted. Any other one must not be contradicted by another address. If the options name another region
-// than its own, most addresses have to agree with it: then the program wants them to pass its requests on.
+// An agent is admitted if it is in the region that the options name. Otherwise no other address must contradict it. If the options name another region than its
+// own, there also has to be evidence that the program wants it to pass requests on: the first address is one of its servers, or most addresses agree with it.
 func (g *region) admitAtStart(ctx context.Context, s *settings, said statement) error {
-	if said.leaderErr != nil {
-		return said.leaderErr
-	}
-	if g.name != "" && g.isInNamedRegion(ctx, s, said) {
+	if g.name != "" && said.leaderErr == nil && g.isInNamedRegion(ctx, s, said) {
 		return nil
 	}
-	agreeing := 1
+	if said.serversErr != nil {
+		return said.serversErr
+	}
+	first, agreeing := g.given[0], 1
 	for _, agent := range g.given[1:] {
 		if agent == said.agent || len(said.servers) == 0 {
 			continue
@@ -169,11 +166,12 @@ func (g *region) admitAtStart(ctx context.Context, s *settings, said statement) 
 		case overlap(other.servers, said.servers):
 			agreeing++
 		case len(other.servers) > 0:
-			return refusal(said.agent, "and %s belong to different regions or clusters, and %s has not said which is right: remove one of them, or use WithRegion", agent, g.given[0])
+			return refusal(said.agent, "and %s belong to different regions or clusters, and %s has not said which is right: remove one of them, or use WithRegion", agent, first)
 		}
 	}
-	if g.name != "" && agreeing <= len(g.given)/2 {
-		return refusal(said.agent, "has not shown that it belongs to the region %s, and %s has not said what the region is", g.name, g.given[0])
+	namesFirst := first.Hostname() != said.agent.Hostname() && slices.ContainsFunc(said.servers, func(server string) bool { return ipOf(server) == first.Hostname() })
+	if g.name != "" && !namesFirst && agreeing <= len(g.given)/2 {
+		return refusal(said.agent, "has not shown that it belongs to the region %s, and %s has not said what the region is", g.name, first)
 	}
 	return nil
 }

@@ -150,7 +150,7 @@ func TestSeveralAddressesOfOneRegion(t *testing.T) {
 		{"one is of another region, and the right one is down for months", 2000 * time.Hour, []peers{{"a": old}, {"b": replaced}, {"a": old, "b": replaced}}, []string{"a", "", "a"}},
 		{"the first is down at the start, and the others contradict each other", time.Second, []peers{{"b": old, "c": replaced}, {"a": replaced, "b": old, "c": replaced}, {"b": old, "c": replaced}}, []string{"", "a", "c"}},
 		{"all are replaced quickly, with requests", 15 * time.Second, []peers{{"a": old, "b": old}, {"a": mixed, "b": mixed}, {"b": replaced}}, []string{"a", "a", "b"}},
-		{"a proxy does not let the question pass", time.Second, []peers{{"b": `"?"`}}, []string{"b"}},
+		{"a proxy does not let the question pass", time.Second, []peers{{"b": `"?"`}, {"a": `"?"`}}, []string{"", "a"}},
 		{"one is of another region", time.Second, []peers{{"a": old, "b": `["10.9.9.9:4647"]`}, {"b": `["10.9.9.9:4647"]`}}, []string{"a", ""}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,4 +167,33 @@ func TestSeveralAddressesOfOneRegion(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestStartWithOtherRegion has two addresses whose agents pass requests on to another region. The first is down at the start.
+func TestStartWithOtherRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Region("eu")), nomadtest.Servers(1, nomadtest.Region("us"), nomadtest.Names("us-1")))
+		client := clientOf(t, nomad.WithAddresses("192.0.2.1:4646", "192.0.2.2:4646"), nomad.WithRegion("us"), nomad.WithTransport(hostsOf(cluster).wrap))
+		cluster.Agent("server-1").Stop()
+		assert.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		time.Sleep(time.Minute)
+	})
+}
+
+// TestStrangerWithoutPeers has a first address that is down, and a second one of another cluster, which does not name its servers.
+func TestStrangerWithoutPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		stranger := nomadtest.New(t).Agent("server-1")
+		stranger.Inject(nomadtest.Delay(600 * time.Millisecond))
+		stranger.Inject(registersJob, nomadtest.On("/v1/job/web"))
+		urls := urlsOf(cluster)
+		client := cluster.Client("server-1", nomad.WithAddresses(urls[0], stranger.URL(), urls[1], urls[2]), nomad.WithToken(nomadtest.ManagementToken))
+		cluster.Agent("server-1").Stop()
+		putJob(t.Context(), client)
+		for _, r := range stranger.Requests() {
+			assert.NotEqual(t, "/v1/job/web", r.Path)
+		}
+		time.Sleep(time.Minute)
+	})
 }

@@ -93,7 +93,7 @@ type request struct {
 	retries  int          // of WithRetries, that it has used or waited out
 	budget   *retryBudget // that the retry under way is taken from, if any
 
-	areNomad *atomic.Bool // of the agents; nil if the agent is not to be asked about its response
+	marks *marks // of the Client's agents; nil for other hosts, and for questions that lead to no other
 
 	mayHaveActed bool // an attempt has succeeded, or has failed without proof that it had no effect
 
@@ -165,8 +165,12 @@ func (r *request) question(path string, query url.Values) *request {
 			q.template.Header[name] = slices.Clone(values)
 		}
 	}
+	q.markAsCheck()
 	return q
 }
+
+// markAsCheck tells a request that the program has not made from those that it has, for the logs of a proxy and for nomadtest.
+func (r *request) markAsCheck() { r.template.Header.Set(agentconn.CheckHeader, "true") }
 
 // aboutContent matches the headers that belong to one request, and not to its sender.
 var aboutContent = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
@@ -227,6 +231,9 @@ func (r *request) next(ctx context.Context) (*http.Request, error) {
 	if r.agent != nil {
 		r.direct(req)
 	}
+	if r.settings.httpClient != nil && r.repetition() != atOnce {
+		hideIdempotencyKey(req.Header)
+	}
 	if r.ownToken != "" {
 		value, _ := tokenIn(req.Header)
 		*value = strings.Replace(strings.TrimSpace(*value), r.ownToken, cmp.Or(r.renewed, r.ownToken), 1)
@@ -247,7 +254,7 @@ func (r *request) direct(req *http.Request) {
 	if query := r.fullQuery(); len(query) > len(r.query) { // or it stays as other code has written it
 		req.URL.RawQuery = query.Encode()
 	}
-	if r.attempts > 1 && r.isBlocking { // a blocking query does not wait again: there may be no time for that
+	if r.isBlocking && (r.attempts > 1 || r.budget != nil) { // a blocking query does not wait again: there may be no time for that
 		query := req.URL.Query()
 		query.Del("index")
 		req.URL.RawQuery = query.Encode()
@@ -296,8 +303,10 @@ func (r *request) isAboutHealth() bool {
 	return r.path == healthPath || r.path == leaderPath || r.path == autopilotPath
 }
 
-// isForServer reports whether a change is passed on to the leader. Those below /v1/agent/ are made by the agent itself.
-func (r *request) isForServer() bool { return !strings.HasPrefix(r.path, "/v1/agent/") }
+// isForServer reports whether a request is passed on to the leader. Those below /v1/agent/ and /v1/client/ are for an agent itself.
+func (r *request) isForServer() bool {
+	return !strings.HasPrefix(r.path, "/v1/agent/") && !strings.HasPrefix(r.path, "/v1/client/")
+}
 
 // isStale reports whether a server may answer the request from its own state, without the leader.
 func (r *request) isStale() bool { return r.query.Has("stale") && r.query.Get("stale") != "false" }
@@ -367,4 +376,31 @@ func (r *request) clean(text string) string {
 		secrets = append(secrets, secretsOf(r.template.Header)...)
 	}
 	return show.Message(show.Redact(text, secrets...), maxMessage)
+}
+
+// budgetKey returns the key of a request. Its resource is a word such as job, nodes or agent.
+func (r *request) budgetKey(use budgetUse) budgetKey {
+	resource, _, _ := strings.Cut(strings.TrimPrefix(r.path, "/v1/"), "/")
+	return budgetKey{r.settings.addresses[0].Host, r.targetRegion(), resource, use}
+}
+
+// repetition says when a request may be sent again if an agent may have acted on it.
+type repetition int
+
+const (
+	never repetition = iota
+	afterPause
+	atOnce
+)
+
+// repetition returns the class of a request. Nomad recognizes a dispatch by its idempotency token, but only once the earlier attempt has ended. Two at the same
+// moment make two jobs, or from Nomad 1.11.2 on name a job that does not exist. That holds also if the program calls the request idempotent.
+func (r *request) repetition() repetition {
+	switch {
+	case r.query.Get("idempotency_token") != "" && dispatchPath.MatchString(r.path):
+		return afterPause
+	case r.idempotent:
+		return atOnce
+	}
+	return never
 }

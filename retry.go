@@ -12,25 +12,6 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// FailFast returns a context whose calls do not wait for a cluster that is down or elects a leader. It is for programs that want to know how things are, such
-// as probes and dashboards. The calls still fail over to other agents, and are retried after short pauses.
-//
-//	members, err := client.Agent.Members(nomad.FailFast(ctx))
-//
-// It also works for requests through HTTPClient. Agent.Health and Status.Leader always fail fast.
-func FailFast(ctx context.Context) context.Context {
-	return context.WithValue(ctx, failFastKey{}, true)
-}
-
-type failFastKey struct{}
-
-// waitsForCluster reports whether a request waits through an outage. None does until Nomad has responded at the Client's addresses: they may be mistyped, or
-// belong to the fake agent of a test, which does not expect checks.
-func (a *agents) waitsForCluster(ctx context.Context, r *request) bool {
-	wantsPresentState := r.isAboutHealth() || r.named != nil || ctx.Value(failFastKey{}) != nil
-	return a.areNomad.Load() && !wantsPresentState
-}
-
 // errNoRetry says that the last failure of a request is its result.
 var errNoRetry = errors.New("nomad: the request is not sent again")
 
@@ -62,7 +43,7 @@ func (a *agents) awaitTurn(ctx context.Context, r *request, last answer) error {
 
 // isHeldBack reports whether a request may have to wait before its first attempt.
 func (a *agents) isHeldBack(ctx context.Context, r *request) bool {
-	return a.outages.mayConcern(r) && r.isRiskedByOutage() && a.waitsForCluster(ctx, r)
+	return a.outages.mayConcern(r) && r.isRiskedByOutage() && r.waitsForCluster(ctx)
 }
 
 // isRiskedByOutage reports whether a request is a change for the leader whose outcome would be unknown if it failed on the way there.
@@ -95,7 +76,7 @@ func notSent(outage error) error {
 
 // awaitRetry waits until a request that has failed is sent again, or returns errNoRetry.
 func (a *agents) awaitRetry(ctx context.Context, r *request, last answer) error {
-	waits := a.waitsForCluster(ctx, r)
+	waits := r.waitsForCluster(ctx)
 	pause := r.pause(last)
 	if r.retries >= r.settings.retries || time.Until(r.deadline) < pause || !waits && hasWaited(last.err) {
 		return errNoRetry
@@ -108,34 +89,40 @@ func (a *agents) awaitRetry(ctx context.Context, r *request, last answer) error 
 		r.retries++
 		return nil
 	}
-	budget := a.transport.budgets.get(r.budgetKey())
-	for r.retries < r.settings.retries && ctx.Err() == nil {
+	var isGranted bool
+	var budget *retryBudget
+	if waits {
+		budget = a.transport.budgets.get(r.budgetKey(afterWaiting))
+		isGranted = a.awaitEndOfOutage(ctx, r, budget)
+	} else {
+		budget = a.transport.budgets.get(r.budgetKey(withoutWaiting))
+		isGranted = budget.take(0)
 		r.retries++
-		var isGranted bool
-		switch {
-		case !waits:
-			isGranted = budget.take(0)
-		case a.awaitCluster(ctx, r, r.retries) == nil:
-			isGranted = budget.await(ctx)
-		case ctx.Err() == nil && !r.isRiskedByOutage() && budget.take(budgetSize/2):
-			// The outage goes on, but the request may need no leader. Half of the budget is kept for the end of the outage.
-			isGranted = true
-		default:
-			continue
-		}
-		if !isGranted {
-			return errNoRetry
-		}
-		r.budget = budget
-		return nil
 	}
-	return errNoRetry
+	if !isGranted {
+		return errNoRetry
+	}
+	r.budget = budget
+	return nil
 }
 
-// budgetKey returns the key of a request. Its resource is a word such as job, nodes or agent.
-func (r *request) budgetKey() budgetKey {
-	resource, _, _ := strings.Cut(strings.TrimPrefix(r.path, "/v1/"), "/")
-	return budgetKey{r.settings.addresses[0].Host, r.targetRegion(), resource}
+// awaitEndOfOutage takes a retry from the budget when there is no outage, and reports whether it has got one. Each retry of WithRetries can wait for some time.
+// When that is over, the request is sent during the outage, because it may need no leader, or else it goes on to wait with its next retry.
+func (a *agents) awaitEndOfOutage(ctx context.Context, r *request, budget *retryBudget) bool {
+	const reserve = budgetSize / 2 // for the end of the outage
+	for r.retries < r.settings.retries {
+		r.retries++
+		outage := a.awaitCluster(ctx, r, r.retries)
+		switch {
+		case ctx.Err() != nil:
+			return false
+		case outage == nil:
+			return budget.await(ctx)
+		case !r.isRiskedByOutage() && budget.take(reserve):
+			return true
+		}
+	}
+	return false
 }
 
 // hasWaited reports whether a failure has come after a long wait for its end, by the agent or by the pool of connections.
@@ -152,9 +139,6 @@ func (a *agents) awaitCluster(ctx context.Context, r *request, n int) error {
 	check.token = r.settings.currentToken()
 	return a.outages.await(ctx, r.targetRegion(), func() error { return a.askLeader(check) })
 }
-
-// leaderWait is how long a server holds a request while there is no leader. It goes on doing so when the connection has been lost.
-const leaderWait = 5 * time.Second
 
 // pause returns how long to wait at least before the next retry: 0.1 s at first, twice as long each time, up to 2 s, and as long as the response says.
 func (r *request) pause(last answer) time.Duration {

@@ -31,7 +31,7 @@ const (
 
 // trustIn looks for the trace of a server in a response: an index, what it knows of the leader, or any value in its document.
 func (r *request) trustIn(res *http.Response) trust {
-	index, knowsLeader := res.Header.Get("X-Nomad-Index"), res.Header.Get("X-Nomad-KnownLeader")
+	index, knowsLeader := res.Header.Get("X-Nomad-Index"), res.Header.Get(knownLeaderHeader)
 	hasLostLeader := knowsLeader == "false" && res.Header.Get("X-Nomad-LastContact") != "0"
 	switch {
 	case hasLostLeader && !r.isStale():
@@ -47,7 +47,7 @@ func (r *request) trustIn(res *http.Response) trust {
 		return isGenuine
 	case r.noServerSends(res, content):
 		return isMadeUp
-	case index == "0", content == onlyZeros, isChange && content != isUnread:
+	case index == "0", content == onlyZeros, isChange && content != isUnread && isFromAgent(res.Header):
 		return isDoubtful
 	}
 	return isGenuine
@@ -71,7 +71,7 @@ func (r *request) noServerSends(res *http.Response, content content) bool {
 	switch {
 	case isListed:
 		return content == blank && !r.isStale()
-	case res.Header.Get("X-Nomad-KnownLeader") == "false":
+	case res.Header.Get(knownLeaderHeader) == "false":
 		return !omitsLeader.MatchString(r.path)
 	case res.Header.Get("X-Nomad-Index") == "":
 		return false
@@ -102,10 +102,10 @@ func contentOf(res *http.Response) content {
 		return hasValues
 	}
 	text, isHeld := hold(res)
-	if !isHeld {
+	if !isHeld && res.ContentLength != 0 {
 		return isUnread
 	}
-	if res.Header.Get("Content-Encoding") == "gzip" {
+	if isHeld && res.Header.Get("Content-Encoding") == "gzip" {
 		plain := &http.Response{Header: res.Header, Body: io.NopCloser(bytes.NewReader(text))}
 		if unzip(plain) != nil {
 			return isUnread

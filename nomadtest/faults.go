@@ -98,6 +98,9 @@ type faults struct {
 // If several faults apply to a request, the first one injected runs first. Delay, Drip, ResetAfter, Truncate and
 // StallAfter pass the request on to the next fault. The others respond themselves, so later faults neither run nor
 // count the request.
+//
+// The checks that a Client with a single address sends during an outage meet only faults without Times and Share, and are
+// not counted.
 func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
 	demand(f != nil, "Inject: the fault is nil")
 	i := &Injection{among: all, fault: f, left: -1, share: 1}
@@ -141,11 +144,16 @@ func (all *faults) isInjectedFor(path string) bool {
 }
 
 // hit reports whether the fault applies to a request, and counts it if so.
-func (i *Injection) hit(path string) bool {
-	if i.left == 0 || !i.until.IsZero() && !time.Now().Before(i.until) || !i.appliesTo(path) {
+func (i *Injection) hit(r *http.Request) bool {
+	isOver := i.left == 0 || !i.until.IsZero() && !time.Now().Before(i.until)
+	if isOver || !i.appliesTo(r.URL.Path) {
 		return false
 	}
-	if i.due += i.share; i.due < 1-1e-9 { // ten times 0.1 is slightly less than 1
+	if isCheck(r) {
+		return i.left < 0 && i.share == 1 // it meets only the faults that all requests meet
+	}
+	i.due += i.share
+	if i.due < 1-1e-9 { // ten times 0.1 is slightly less than 1
 		return false
 	}
 	i.due--
@@ -173,7 +181,7 @@ func (all *faults) apply(w http.ResponseWriter, r *http.Request, next http.Handl
 
 func (all *faults) applyNext(injections []*Injection, w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 	all.mu.Lock()
-	at := slices.IndexFunc(injections, func(i *Injection) bool { return i.hit(r.URL.Path) })
+	at := slices.IndexFunc(injections, func(i *Injection) bool { return i.hit(r) })
 	all.mu.Unlock()
 	if at < 0 {
 		next(w, r)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/agentconn"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -112,7 +113,8 @@ type record struct {
 }
 
 // Requests returns the last 10,000 requests that the agent received, the oldest first. Requests with a fault are
-// included. Requests that were refused because of MaxConns are not.
+// included. Requests that were refused because of MaxConns are not, and neither are the checks that a Client sends
+// during an outage.
 func (r *record) Requests() []Request {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -130,6 +132,9 @@ func (r *record) ForgetRequests() {
 	r.requests, r.oldest = nil, 0
 }
 
+// isCheck reports whether a Client has sent a request on its own behalf. Tests count the requests of their programs.
+func isCheck(r *http.Request) bool { return r.Header.Get(agentconn.CheckHeader) != "" }
+
 // remember reads a request's body and keeps the request. What is written to the writer that it gives is noted with it.
 func (r *record) remember(w http.ResponseWriter, from *http.Request) *recorder {
 	var body []byte
@@ -144,9 +149,11 @@ func (r *record) remember(w http.ResponseWriter, from *http.Request) *recorder {
 		Token: nomad.NewSecret(tokenOf(from)), Body: body}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.requests) < maxRecord {
+	switch {
+	case isCheck(from):
+	case len(r.requests) < maxRecord:
 		r.requests = append(r.requests, request)
-	} else {
+	default:
 		r.requests[r.oldest] = request
 		r.oldest = (r.oldest + 1) % maxRecord
 	}

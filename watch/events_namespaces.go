@@ -16,10 +16,6 @@ type namespaceWatch struct {
 	once     *nomad.Client // without retries, for the list before a stream is opened
 	retrying *nomad.Client // for the blocking queries while it is open
 
-	// isRequired says that the options ask for all namespaces. Otherwise only the Client's namespace may be the wildcard, and a list
-	// that is refused, as by a proxy, is no reason to do without events.
-	isRequired bool
-
 	known  map[namespace]bool
 	index  uint64 // of the last list
 	hasNew bool   // a list has had a new namespace since refresh last said so
@@ -33,16 +29,16 @@ type namespace struct {
 
 // newNamespaceWatch returns nil if new namespaces do not matter.
 func newNamespaceWatch(source *eventSource, client *nomad.Client, opts EventOptions) *namespaceWatch {
-	if !opts.mayIncludeNewNamespaces() {
+	if !opts.includesNewNamespaces(client.Namespace()) {
 		return nil
 	}
-	return &namespaceWatch{once: source.client, retrying: client, isRequired: opts.Namespace == wildcard}
+	return &namespaceWatch{once: source.client, retrying: client}
 }
 
 // refresh lists the namespaces before a stream is opened, and reports whether there is a new one.
 func (n *namespaceWatch) refresh(ctx context.Context) (bool, error) {
 	_, err := limited(ctx, func(ctx context.Context) (any, error) { return nil, n.list(ctx, n.once, url.Values{}) })
-	if n.endsStream(err) {
+	if err != nil {
 		return false, err
 	}
 	hasNew := n.hasNew
@@ -62,20 +58,13 @@ func (n *namespaceWatch) awaitNew(ctx context.Context) error {
 			return errNewNamespace
 		case errors.Is(err, nomad.ErrClosed):
 			<-ctx.Done() // an open stream outlives its Client
-		case n.endsStream(err):
-			return err
 		case err != nil:
-			pause(ctx, heartbeatLimit)
+			return err
 		default:
 			pause(ctx, minPoll-time.Since(began))
 		}
 	}
 	return ctx.Err()
-}
-
-// endsStream reports whether the error of a list is an outage.
-func (n *namespaceWatch) endsStream(err error) bool {
-	return err != nil && (n.isRequired || errors.Is(err, nomad.ErrUnavailable))
 }
 
 // list lists the namespaces, and notes whether there is one that the previous list did not have. It asks for the state of the server

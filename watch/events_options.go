@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/url"
@@ -26,7 +27,7 @@ type EventOptions struct {
 	// Namespace is the namespace to follow, which need not exist yet, or "*" for all. Empty means the Client's namespace. Objects without
 	// a namespace, such as nodes, are reported in any case.
 	//
-	// Unless it names a single namespace, Events also follows the list of namespaces, on a second connection. When one is created, it
+	// With "*", Events also follows the list of namespaces, on a second connection. When one is created, it
 	// opens the stream again and reports a Gap. Since Nomad 1.9.6, "*" requires a token with rights in every namespace.
 	Namespace string
 
@@ -105,10 +106,9 @@ func (o EventOptions) query() url.Values {
 	return query
 }
 
-// mayIncludeNewNamespaces reports whether events of a namespace that is created later may be wanted. The Client's namespace can be the
-// wildcard too.
-func (o EventOptions) mayIncludeNewNamespaces() bool {
-	if o.Namespace != "" && o.Namespace != wildcard {
+// includesNewNamespaces reports whether the events of a namespace that is created later are wanted.
+func (o EventOptions) includesNewNamespaces(ofClient string) bool {
+	if cmp.Or(o.Namespace, ofClient) != wildcard {
 		return false
 	}
 	for topic := range o.Topics {

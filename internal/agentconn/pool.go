@@ -230,3 +230,6 @@ func IsLost(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed) ||
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
+
+// CheckHeader is the header of the requests with which a Client checks a single agent, on its own behalf.
+const CheckHeader = "X-Nomad-Go-Check"

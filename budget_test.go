@@ -1,0 +1,173 @@
+package nomad_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// TestLoadWithSeveralAddresses has a path that fails at all agents, as when the leader is overloaded.
+func TestLoadWithSeveralAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		client := cluster.Client("server-1", nomad.WithAddresses(urlsOf(cluster)...))
+		var received atomic.Int32
+		for _, agent := range cluster.Agents() {
+			agent.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+				received.Add(1)
+				http.Error(w, "rpc error: i/o deadline reached", http.StatusInternalServerError)
+			}, nomadtest.On("/v1/nodes"))
+		}
+		var calls sync.WaitGroup
+		for range 1000 {
+			calls.Go(func() { getPath(t.Context(), client, "/v1/nodes") })
+			time.Sleep(20 * time.Millisecond)
+		}
+		calls.Wait()
+		assert.Less(t, received.Load(), int32(2000))
+	})
+}
+
+// TestFailFastLeavesBudget has a dashboard that asks ten times a second while a balancer has no server for 12 s. Other reads wait for the end of that.
+func TestFailFastLeavesBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t).Agent("server-1")
+		client := agent.Client()
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		agent.Inject(nomadtest.Status(503, "<html>"), nomadtest.For(12*time.Second))
+		var calls sync.WaitGroup
+		var failed atomic.Int32
+		for range 110 {
+			calls.Go(func() { getPath(nomad.FailFast(t.Context()), client, "/v1/jobs") })
+			calls.Go(func() {
+				if getPath(t.Context(), client, "/v1/jobs") != nil {
+					failed.Add(1)
+				}
+			})
+			time.Sleep(100 * time.Millisecond)
+		}
+		for range 20 {
+			calls.Go(func() { getPath(nomad.FailFast(t.Context()), client, "/v1/jobs") })
+			time.Sleep(100 * time.Millisecond)
+		}
+		calls.Wait()
+		assert.Zero(t, failed.Load(), "of 110 reads that wait")
+	})
+}
+
+// TestBlockingQueriesLeaveBudget has 100 blocking queries that begin while the network is down for 3 s. Later a read loses its connection once.
+func TestBlockingQueriesLeaveBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.MaxConns(0))
+		var isDown atomic.Bool
+		network := nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripFunc(func(req *http.Request) (*http.Response, error) {
+				if isDown.Load() {
+					return nil, &net.OpError{Op: "dial", Err: errors.New("network is unreachable")}
+				}
+				return next.RoundTrip(req)
+			})
+		})
+		client := hostsOf(cluster).client(t, network)
+		nameOf(t, client)
+		time.Sleep(11 * time.Second)
+		isDown.Store(true)
+		ctx, cancel := context.WithCancel(t.Context())
+		var queries sync.WaitGroup
+		for range 100 {
+			queries.Go(func() { client.Do(ctx, &nomad.Request{Path: "/v1/jobs", Query: url.Values{"index": {"9999"}}}, nil) })
+		}
+		time.Sleep(time.Second)
+		isDown.Store(false)
+		time.Sleep(time.Minute)
+
+		for _, agent := range cluster.Agents() {
+			agent.Inject(nomadtest.Status(502, ""), nomadtest.On("/v1/jobs"), nomadtest.Times(1))
+		}
+		began := time.Now()
+		err := getPath(t.Context(), client, "/v1/jobs")
+		assert.NoError(t, err, "after %v", time.Since(began))
+		cancel()
+		queries.Wait()
+		time.Sleep(time.Minute)
+	})
+}
+
+// TestOutageOfManyReads has far more reads than the budget has retries, which all fail at the same moment. They are all answered.
+func TestOutageOfManyReads(t *testing.T) {
+	for _, lasts := range []time.Duration{time.Millisecond, 12 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBalanced(t)
+			b.downFor(lasts)
+			var calls sync.WaitGroup
+			for range 1000 {
+				calls.Go(func() { assert.NoError(t, b.read(t.Context())) })
+			}
+			calls.Wait()
+			assert.Less(t, b.received("/v1/jobs"), 2100, "the failure and the success of each, and few others")
+		})
+	}
+}
+
+// TestFailureOfOthers has reads of a region without a leader, or of a path that a proxy refuses, 50 times a second. They do not multiply, and other requests are
+// neither delayed nor left without retries.
+func TestFailureOfOthers(t *testing.T) {
+	for _, row := range []struct {
+		failing *nomad.Request
+		fault   nomadtest.Fault
+	}{
+		{&nomad.Request{Path: "/v1/jobs", Query: url.Values{"region": {"us"}}}, nomadtest.Status(500, "rpc error: No cluster leader")},
+		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(429, "rate limited")},
+		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(503, "")},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			b := &balanced{Client: agent.Client(), agent: agent}
+			require.NoError(t, b.read(t.Context()))
+			var failures atomic.Int32
+			var losesRead atomic.Bool
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				switch {
+				case r.URL.Query().Get("region") == "us", r.URL.Path == "/v1/nodes":
+					failures.Add(1)
+					row.fault(w, r, next)
+				case r.Method == http.MethodPut:
+					w.Header().Set("X-Nomad-Index", "7")
+				case r.URL.Path == "/v1/jobs" && losesRead.Swap(false):
+					w.WriteHeader(http.StatusBadGateway)
+				default:
+					next(w, r)
+				}
+			})
+			var calls sync.WaitGroup
+			for i := range 1000 {
+				calls.Go(func() { b.Do(t.Context(), row.failing, nil) })
+				time.Sleep(20 * time.Millisecond)
+				if i%100 == 0 {
+					took, err := timed(t.Context(), b.write)
+					assert.NoError(t, err)
+					assert.Zero(t, took)
+					losesRead.Store(true)
+					took, err = timed(t.Context(), b.read)
+					assert.NoError(t, err)
+					assert.Less(t, took, 200*time.Millisecond)
+				}
+			}
+			calls.Wait()
+			assert.Less(t, failures.Load(), int32(1400))
+		})
+	}
+}
