@@ -103,12 +103,28 @@ func TestMayStop(t *testing.T) {
 		},
 		"a full disk": {
 			report: func(_ int, l *leader) { l.Servers[1].LastIndex = 42 },
-			want:   "^server-2.global did not store what the leader has: its disk may be full; region global has no server to spare$",
+			want:   "^server-2.global did not store what the leader has; region global has no server to spare$",
 		},
 		"a little behind, as in a busy cluster": {report: func(_ int, l *leader) { l.Servers[1].LastIndex-- }},
 		"new, and without its data": {
 			report: func(_ int, l *leader) { l.Servers[1].ID = "former" },
+			want:   "^server-2.global has a new ID, and Raft still has its former one; region global has no server to spare$",
+		},
+		"new, and not promoted yet": {
+			report: func(_ int, l *leader) { l.Servers[1].Voter, l.FailureTolerance = false, 0 },
 			want:   "^server-2.global cannot vote yet; region global has no server to spare$",
+		},
+		"not in Raft": {
+			report: func(_ int, l *leader) { l.Servers, l.FailureTolerance = l.Servers[:2], 0 },
+			want:   "^server-3.global is not in Raft; region global has no server to spare$",
+		},
+		"silent for one round": {
+			report: func(n int, l *leader) {
+				if n == 1 {
+					l.Servers[2].LastContact = "10ms"
+				}
+			},
+			want: "^server-3.global did not respond to the leader; region global has no server to spare$",
 		},
 		"unhealthy": {
 			report: func(_ int, l *leader) { l.Servers[1].Healthy, l.FailureTolerance = false, 0 },

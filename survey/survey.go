@@ -1,4 +1,7 @@
-// Package survey requests from every server of a gossip pool its health and its view of the pool.
+// Package survey asks all servers of a cluster how things are, and compares what they say.
+//
+// [Look] says who leads each region, what is wrong with which server, and whether the next one may be stopped. [MayStop] answers the last
+// question through a single agent. [Run] requests from every server of a gossip pool its health and its view of the pool:
 //
 //	report, err := survey.Run(ctx, client)
 //	if err != nil {
@@ -30,12 +33,13 @@ import (
 const (
 	DefaultConcurrency = 32
 	DefaultTimeout     = 10 * time.Second
+	DefaultPatience    = 7 * time.Second // for three rounds of a leader: a busy follower may need the third to store what it had in the second
 )
 
 // defaultPort is Nomad's own for HTTP.
 const defaultPort = 4646
 
-// Option changes how Run reaches the servers.
+// Option changes how Run and Look reach the servers.
 type Option struct{ set func(*settings) error }
 
 type settings struct {
@@ -44,11 +48,36 @@ type settings struct {
 	timeout     time.Duration
 	self        bool
 	progress    func(done, total int, server Server)
+
+	// Only Look has these.
+	regions  []string
+	patience time.Duration
+	health   bool
+	forLook  string // the name of the last of these options that was given
+}
+
+func defaults(client *nomad.Client) settings {
+	return settings{address: addressesAs(client), concurrency: DefaultConcurrency, timeout: DefaultTimeout, patience: DefaultPatience}
+}
+
+// newSettings returns the defaults for a client, changed by options.
+func newSettings(client *nomad.Client, opts []Option) (settings, error) {
+	s := defaults(client)
+	for i, opt := range opts {
+		if opt.set == nil {
+			return s, fmt.Errorf("%w: survey: option %d is the zero Option", nomad.ErrInvalidArgument, i+1)
+		}
+		if err := opt.set(&s); err != nil {
+			return s, fmt.Errorf("%w: survey: %w", nomad.ErrInvalidArgument, err)
+		}
+	}
+	return s, nil
 }
 
 // WithAddress sets a function that returns the HTTP address of a server, in any form that nomad.WithAddress accepts.
 // HTTPAddress and HTTPSAddress return such functions. If Run cannot use an address, Server.Err is ErrInvalidArgument.
-// Run calls the function from the goroutine that called Run, so it needs no lock.
+// Run and Look call the function from the goroutine that called them, so it needs no lock. Look does not ask a server for which it
+// returns an empty string.
 //
 // The default is the IP address at which the server gossips, with the scheme and port of the Client's own address.
 // Servers that share an IP address, as they do in package nomadtest, need this option.
@@ -140,13 +169,43 @@ func WithSelf() Option {
 }
 
 // WithProgress sets a function that Run calls after each server, with the number of servers that are done and of all.
-// It is called from the goroutine that called Run, so it needs no lock. The default is none.
+// It is called from the goroutine that called Run, so it needs no lock. The default is none. Look does not take it.
 func WithProgress(progress func(done, total int, server Server)) Option {
 	return Option{func(s *settings) error {
 		if progress == nil {
 			return errors.New("WithProgress: the function is nil")
 		}
 		s.progress = progress
+		return nil
+	}}
+}
+
+// WithRegions makes Look judge only the regions with these names. The default is all regions. Run does not take it.
+func WithRegions(names ...string) Option {
+	names = slices.Clone(names)
+	return Option{func(s *settings) error {
+		s.regions, s.forLook = names, "WithRegions"
+		return nil
+	}}
+}
+
+// WithPatience limits how long Look follows the reports of a leader. What they have not settled by then is unknown. With 0 the leaders are
+// not asked, for a program that only wants to know which servers respond, and where. The default is DefaultPatience. Run does not take it.
+func WithPatience(d time.Duration) Option {
+	return Option{func(s *settings) error {
+		if d < 0 {
+			return fmt.Errorf("WithPatience(%v): want 0 or more", d)
+		}
+		s.patience, s.forLook = d, "WithPatience"
+		return nil
+	}}
+}
+
+// WithHealth makes Look wait for the health of each server, as Run always does. A server without a leader takes 5 s to report it. Each
+// server then has the whole time of WithTimeout.
+func WithHealth() Option {
+	return Option{func(s *settings) error {
+		s.health = true
 		return nil
 	}}
 }
@@ -174,14 +233,12 @@ func WithProgress(progress func(done, total int, server Server)) Option {
 //
 // It requires the ACL capability node:read.
 func Run(ctx context.Context, client *nomad.Client, opts ...Option) (*Report, error) {
-	s := settings{address: addressesAs(client), concurrency: DefaultConcurrency, timeout: DefaultTimeout}
-	for i, opt := range opts {
-		if opt.set == nil {
-			return nil, fmt.Errorf("%w: survey: option %d is the zero Option", nomad.ErrInvalidArgument, i+1)
-		}
-		if err := opt.set(&s); err != nil {
-			return nil, fmt.Errorf("%w: survey: %w", nomad.ErrInvalidArgument, err)
-		}
+	s, err := newSettings(client, opts)
+	if err != nil {
+		return nil, err
+	}
+	if s.forLook != "" {
+		return nil, fmt.Errorf("%w: survey: %s is an option of Look, not of Run", nomad.ErrInvalidArgument, s.forLook)
 	}
 	members, err := client.Agent.Members(ctx)
 	if err != nil {
@@ -321,10 +378,15 @@ func (r Report) nameOf(name string) string {
 // leaderOf returns the RPC address of the leader as a server sees it, or an empty string.
 func leaderOf(ctx context.Context, client *nomad.Client) string {
 	leader, err := client.Status.Leader(ctx)
-	if _, _, invalid := net.SplitHostPort(leader); err != nil || invalid != nil || len(leader) > 300 {
+	if err != nil || !isRPCAddress(leader) {
 		return ""
 	}
 	return leader
+}
+
+func isRPCAddress(text string) bool {
+	_, _, err := net.SplitHostPort(text)
+	return err == nil && len(text) <= 300
 }
 
 // isResponse reports whether an error is a response of an agent.

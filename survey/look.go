@@ -1,0 +1,262 @@
+package survey
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/show"
+)
+
+// Look asks every witness of a cluster, and returns what they show together: the given agents, each server at its own address, and the
+// leader of each region. No single one is believed, because it may be cut off. What cannot be found out is Unknown.
+//
+// agents are clients with one address each, of servers, client agents or proxies. One is enough. Look guesses the addresses of the other
+// servers as WithAddress describes, with the settings of the first client. A server that cannot be reached at a guessed address is no
+// problem as long as it responds to its leader. A given agent that does not respond is one.
+//
+// It takes 2 to 4 s if all is well, and otherwise up to the time of WithPatience. No request waits for an election. As soon as one agent has
+// responded, each other one has a fifth of the time of WithTimeout, but at least 200 ms and at most 2 s.
+//
+// It fails without a Cluster if none of the agents responds, with the error of the first one, and with ErrNotFound if the pool does not have
+// a region of WithRegions. That is also an ErrUnavailable while none of the agents knows a leader: they may not have joined the others yet.
+// When the context ends later, it returns the context's error and a Cluster of what is known so far.
+//
+// Like [Run], it sends the ACL token to every address in the pool. It requires the ACL capability node:read, and operator:read to know more of
+// a region than its leader and what its servers say.
+func Look(ctx context.Context, agents []*nomad.Client, opts ...Option) (*Cluster, error) {
+	if len(agents) == 0 || slices.Contains(agents, nil) {
+		return nil, fmt.Errorf("%w: survey: Look wants one client or more, and none that is nil", nomad.ErrInvalidArgument)
+	}
+	s, err := newSettings(agents[0], opts)
+	if err != nil {
+		return nil, err
+	}
+	if s.progress != nil {
+		return nil, fmt.Errorf("%w: survey: WithProgress is an option of Run, not of Look", nomad.ErrInvalidArgument)
+	}
+	named, err := s.hearAll(ctx, agents)
+	if err != nil {
+		return nil, err
+	}
+	return s.look(ctx, named)
+}
+
+// grace returns how long an agent is waited for when there are other witnesses.
+func (s *settings) grace() time.Duration {
+	return min(max(s.timeout/5, 200*time.Millisecond), 2*time.Second)
+}
+
+// hearAll asks the named agents at the same time. It fails if none of them has a view.
+func (s *settings) hearAll(ctx context.Context, agents []*nomad.Client) ([]testimony, error) {
+	clients := make([]*nomad.Client, len(agents))
+	for i, agent := range agents {
+		client, err := agent.With(nomad.WithRetries(0), nomad.WithRegion(""))
+		if err != nil {
+			return nil, err
+		}
+		clients[i] = client
+	}
+	limited, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var hearing, timing sync.WaitGroup
+	startGrace := sync.OnceFunc(func() {
+		timing.Go(func() {
+			pause(limited, s.grace())
+			cancel(context.DeadlineExceeded)
+		})
+	})
+	named := make([]testimony, len(clients))
+	for i, client := range clients {
+		hearing.Go(func() {
+			named[i] = s.hearNamed(limited, client)
+			if named[i].view != nil {
+				startGrace()
+				return
+			}
+			lookup, cancel := context.WithTimeout(ctx, s.grace())
+			defer cancel()
+			named[i].ips = ipsOf(lookup, named[i].address)
+		})
+	}
+	hearing.Wait()
+	cancel(nil)
+	timing.Wait()
+	if !slices.ContainsFunc(named, func(t testimony) bool { return t.view != nil }) {
+		return nil, named[0].err
+	}
+	return named, nil
+}
+
+// gathering is a look under way.
+type gathering struct {
+	*settings
+	slots chan struct{} // of WithConcurrency
+
+	mu       sync.Mutex
+	evidence evidence
+}
+
+// known returns a copy of the evidence so far.
+func (g *gathering) known() evidence {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return evidence{time.Now(), g.evidence.named, maps.Clone(g.evidence.direct), maps.Clone(g.evidence.inquiries)}
+}
+
+func (g *gathering) record(server string, t testimony) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.evidence.direct[server] = t
+}
+
+// target is a server to be asked.
+type target struct {
+	member nomad.Member
+	guess  string    // its guessed address, or empty
+	named  testimony // of the named agent that is this server, or the zero value
+}
+
+// look asks the servers that the named agents list and their leaders, and judges.
+func (s *settings) look(ctx context.Context, named []testimony) (*Cluster, error) {
+	first := evidence{named: named, direct: map[string]testimony{}, inquiries: map[string]inquiry{}}
+	regions, err := s.wantedRegions(first)
+	if err != nil {
+		return nil, err
+	}
+	pool := first.pool()
+	servers := first.namedServers(pool)
+	targets := map[string][]target{} // by region
+	for _, m := range pool {
+		if slices.Contains(regions, m.Region()) {
+			targets[m.Region()] = append(targets[m.Region()], target{m, s.address(m), servers[m.Name]})
+		}
+	}
+	g := &gathering{settings: s, slots: make(chan struct{}, s.concurrency), evidence: first}
+	var asking sync.WaitGroup
+	for _, region := range regions {
+		asking.Go(func() { g.gather(ctx, region, targets[region]) })
+	}
+	asking.Wait()
+	e := g.known()
+	if len(s.regions) == 0 { // The named agents may be cut off, and not know all regions.
+		regions = e.regions()
+	}
+	return judge(e, regions), ctx.Err()
+}
+
+// wantedRegions returns the regions to be judged, sorted.
+func (s *settings) wantedRegions(e evidence) ([]string, error) {
+	known := e.regions()
+	for _, name := range s.regions {
+		if slices.Contains(known, name) {
+			continue
+		}
+		text := fmt.Sprintf("there is no region %q, but %s", name, show.Line(strings.Join(known, ", ")))
+		if e.relays(name)[0].knowsLeader == No {
+			return nil, explained{text, fmt.Errorf("%w: %w", nomad.ErrNotFound, nomad.ErrUnavailable)}
+		}
+		return nil, explained{text, nomad.ErrNotFound}
+	}
+	return slices.DeleteFunc(known, func(name string) bool { return len(s.regions) > 0 && !slices.Contains(s.regions, name) }), nil
+}
+
+// gather asks the servers of a region and its leader at the same time.
+func (g *gathering) gather(ctx context.Context, region string, targets []target) {
+	allHeard := make(chan struct{})
+	go func() {
+		defer close(allHeard)
+		g.forEach(targets, func(t target) { g.record(t.member.Name, g.hearServer(ctx, t)) })
+	}()
+	if g.patience == 0 {
+		<-allHeard
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, g.patience)
+	defer cancel()
+	q := inquire(limited, region, g.known, allHeard)
+	<-allHeard
+	g.mu.Lock()
+	g.evidence.inquiries[region] = q
+	g.mu.Unlock()
+	if q.isTroubled() {
+		g.forEach(targets, func(t target) { g.hearAgain(ctx, t.member) })
+	}
+}
+
+// forEach calls do for each target, as many at the same time as WithConcurrency allows, and waits for all.
+func (g *gathering) forEach(targets []target, do func(target)) {
+	var calls sync.WaitGroup
+	for _, t := range targets {
+		g.slots <- struct{}{}
+		calls.Go(func() {
+			defer func() { <-g.slots }()
+			do(t)
+		})
+	}
+	calls.Wait()
+}
+
+// hearServer asks a server at its own address.
+//
+// A named agent that is the server stands for it. But a single address may be a load balancer, which is another server with each request,
+// so then the guessed address comes first.
+func (g *gathering) hearServer(ctx context.Context, server target) testimony {
+	named := g.known().named
+	isNamed := server.named.isNamed
+	prefersGuess := !isNamed || len(named) == 1 && server.guess != server.named.address
+	if server.guess != "" && prefersGuess {
+		t := testimony{address: server.guess}
+		client, err := Direct(named[0].client, server.guess, nomad.RoleServer, server.member.Region())
+		if err != nil {
+			t.err = err
+		} else {
+			t = g.hearInTime(ctx, client)
+		}
+		if !isNamed || t.is(server.member) {
+			return t
+		}
+	}
+	if !isNamed || !g.health {
+		return server.named
+	}
+	t := g.hearInTime(ctx, server.named.client)
+	t.isNamed = true
+	return t
+}
+
+// hearInTime asks a server within the time that it has.
+func (g *gathering) hearInTime(ctx context.Context, client *nomad.Client) testimony {
+	limit := g.grace()
+	if g.health {
+		limit = g.timeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return g.hear(ctx, client, g.health)
+}
+
+// hearAgain brings the testimony of a server that has responded up to date. A look takes seconds, and it may have failed in that time.
+func (g *gathering) hearAgain(ctx context.Context, m nomad.Member) {
+	t := g.known().direct[m.Name]
+	if !t.is(m) {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, g.grace())
+	defer cancel()
+	view, err := t.client.Agent.Members(limited)
+	if err != nil {
+		t = testimony{client: t.client, address: t.address, isNamed: t.isNamed, took: t.took, err: err}
+	} else if view.ServerName == t.view.ServerName { // A load balancer may have chosen another server.
+		t.view = view
+		t.leader, t.knowsLeader = knownLeader(limited, t.client)
+	}
+	if ctx.Err() == nil {
+		g.record(m.Name, t)
+	}
+}

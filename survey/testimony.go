@@ -1,0 +1,190 @@
+package survey
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/nomad-go/nomad"
+)
+
+// testimony is what the agent at one address has said, or why it has said nothing.
+type testimony struct {
+	client  *nomad.Client
+	address string
+	isNamed bool     // whether the caller has given the address; otherwise it is a guess
+	ips     []string // of a named address without a view
+	took    time.Duration
+
+	view        *nomad.Members
+	err         error  // why there is no view
+	isServer    bool   // whether the view is its own; a client agent passes on a server's
+	knowsLeader Answer // of its own region
+	leader      string // the leader's RPC address
+	certificate *x509.Certificate
+
+	health    *nomad.Health
+	self      *nomad.Self
+	detailErr error // why health or self is missing
+}
+
+// name returns the name of the server whose view it has.
+func (t testimony) name() string { return t.view.ServerName + "." + t.view.ServerRegion }
+
+// is reports whether the member itself has responded.
+func (t testimony) is(m nomad.Member) bool { return t.isAt(m) && t.name() == m.Name }
+
+// isAt reports whether a server has responded that gossips at the address of a member, under any name.
+func (t testimony) isAt(m nomad.Member) bool {
+	if t.view == nil || !t.isServer {
+		return false
+	}
+	name := t.name()
+	for _, own := range t.view.Members {
+		if own.Name == name {
+			return own.SerfAddr() == m.SerfAddr()
+		}
+	}
+	return name == m.Name
+}
+
+// leads reports whether a server has responded that names itself as the leader.
+func (t testimony) leads() bool {
+	if t.knowsLeader != Yes {
+		return false
+	}
+	return slices.ContainsFunc(t.view.Members, func(m nomad.Member) bool { return m.IsLeader(t.leader) && t.is(m) })
+}
+
+// hear asks the agent of a client that does not retry. With waitsForHealth it also asks a server without a leader for its health.
+func (s *settings) hear(ctx context.Context, client *nomad.Client, waitsForHealth bool) testimony {
+	started := time.Now()
+	t := testimony{client: client, address: client.Address()}
+	t.view, t.err = client.Agent.Members(ctx)
+	if errors.Is(t.err, nomad.ErrUnavailable) && !isTimeout(t.err) && ctx.Err() == nil { // It may have closed an idle connection.
+		t.view, t.err = client.Agent.Members(ctx)
+	}
+	if t.err != nil && !isResponse(t.err) {
+		t.certificate, t.took = refusedCertificate(t.err), time.Since(started)
+		return t
+	}
+	if t.view != nil {
+		t.leader, t.knowsLeader = knownLeader(ctx, client)
+	}
+	t.certificate = certificateOf(ctx, client)
+	if s.self {
+		t.self, t.detailErr = client.Agent.Self(ctx)
+	}
+	if waitsForHealth || t.knowsLeader == Yes && t.self == nil { // Without Self, only the health tells a client agent from a server.
+		health, err := client.Agent.Health(ctx)
+		t.health = health
+		if health == nil && waitsForHealth {
+			t.detailErr = err
+		}
+	}
+	isClient := t.health != nil && t.health.Server == nil || t.self != nil && t.self.Member.Name == ""
+	t.isServer, t.took = !isClient, time.Since(started)
+	return t
+}
+
+// hearNamed asks an agent that the caller has given, which may be in any region.
+func (s *settings) hearNamed(ctx context.Context, client *nomad.Client) testimony {
+	t := s.hear(ctx, client, false)
+	var other x509.HostnameError
+	if errors.As(t.err, &other) {
+		i := slices.IndexFunc(other.Certificate.DNSNames, func(name string) bool { return strings.HasPrefix(name, "server.") })
+		if i >= 0 {
+			if renamed, err := client.With(nomad.WithServerName(other.Certificate.DNSNames[i])); err == nil {
+				t = s.hear(ctx, renamed, false)
+			}
+		}
+	}
+	t.isNamed = true
+	return t
+}
+
+// ipsOf returns the IP addresses of the host in an address, as far as they can be found out.
+func ipsOf(ctx context.Context, address string) []string {
+	at, err := url.Parse(address)
+	if err != nil || at.Hostname() == "" {
+		return nil
+	}
+	ips, _ := net.DefaultResolver.LookupHost(ctx, at.Hostname()) // no request if it is an IP address
+	return ips
+}
+
+// knownLeader returns the RPC address of the leader as one server knows it. It does not wait for an election, and for some seconds it names
+// a leader that has crashed.
+func knownLeader(ctx context.Context, client *nomad.Client) (string, Answer) {
+	var address string
+	_, err := client.Do(ctx, &nomad.Request{Path: "/v1/status/leader", Query: url.Values{"stale": {""}}}, &address)
+	if err == nil && address == "" {
+		return "", No
+	}
+	if err != nil || !isRPCAddress(address) {
+		return "", Unknown
+	}
+	return address, Yes
+}
+
+// certificateOf returns the certificate of an agent, or that of an authority it depends on if that ends earlier. It returns nil without
+// TLS.
+func certificateOf(ctx context.Context, client *nomad.Client) *x509.Certificate {
+	if !strings.HasPrefix(client.Address(), "https:") {
+		return nil
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, client.Address()+"/v1/status/leader?stale", nil)
+	if err != nil {
+		return nil
+	}
+	request.Close = true // An open connection keeps its certificate, also when the agent has got another one.
+	response, err := client.HTTPClient().Do(request)
+	if err != nil {
+		return refusedCertificate(err)
+	}
+	response.Body.Close()
+	if response.TLS == nil || len(response.TLS.PeerCertificates) == 0 {
+		return nil
+	}
+	byEnd := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+	var ends []*x509.Certificate // One chain that is valid is enough.
+	for _, chain := range response.TLS.VerifiedChains {
+		ends = append(ends, slices.MinFunc(chain, byEnd))
+	}
+	if ends == nil {
+		return response.TLS.PeerCertificates[0]
+	}
+	return slices.MaxFunc(ends, byEnd)
+}
+
+// refusedCertificate returns the certificate that has made a handshake fail, or nil.
+func refusedCertificate(err error) *x509.Certificate {
+	var invalid x509.CertificateInvalidError
+	if errors.As(err, &invalid) {
+		return invalid.Cert
+	}
+	var unverified *tls.CertificateVerificationError
+	if errors.As(err, &unverified) && len(unverified.UnverifiedCertificates) > 0 {
+		return unverified.UnverifiedCertificates[0]
+	}
+	return nil
+}
+
+// isTimeout reports whether a request has ended because its time was over.
+func isTimeout(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+}
+
+// isRefused reports whether a machine has responded that nothing listens at the address.
+func isRefused(err error) bool {
+	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)
+}

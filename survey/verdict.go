@@ -1,0 +1,236 @@
+package survey
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/show"
+)
+
+// serverCase is the evidence about one server. Its methods change nothing.
+type serverCase struct {
+	evidence  evidence
+	member    nomad.Member
+	said      testimony // from its address; the zero value if it was not asked
+	hasLeader Answer    // of its region
+
+	reports  history
+	report   raftServer // in the latest of them
+	inRaft   bool
+	standing standing
+}
+
+// verdict returns what is known about the server.
+func (c serverCase) verdict() RegionServer {
+	s := RegionServer{Member: c.member, InRaft: c.inRaft, Voter: c.report.Voter, Problem: c.problem(), Responds: c.responds()}
+	s.Healthy = c.report.Healthy && c.standing == well && c.isSound() == Yes
+	s.LastContact, _ = time.ParseDuration(c.report.LastContact)
+	if isAlive(c.member) && c.isDown() {
+		s.Member.Status = nomad.StatusFailed
+	}
+	if c.said.address != "" {
+		s.Address, s.Guessed = c.said.address, !c.said.isNamed
+		s.Err = whyNotHeard(c.member, c.said, c.evidence.pool())
+	}
+	if certificate := c.said.certificate; certificate != nil && !c.isAnother() {
+		s.CertificateStart, s.CertificateEnd = certificate.NotBefore, certificate.NotAfter
+	}
+	return s
+}
+
+// runs reports whether the server itself has responded.
+func (c serverCase) runs() bool { return c.said.is(c.member) }
+
+// isAnother reports whether another agent has responded at its address.
+func (c serverCase) isAnother() bool { return c.said.view != nil && !c.runs() }
+
+// isReplaced reports whether a server with another name or region gossips at its address.
+func (c serverCase) isReplaced() bool { return c.isAnother() && c.said.isAt(c.member) }
+
+// isDown reports whether it is missed by its leader, or by a region without one, and shows no sign of life at its address.
+func (c serverCase) isDown() bool {
+	isMissed := c.standing == silent || c.hasLeader == No && isRefused(c.said.err)
+	return isMissed && !c.runs() && c.said.certificate == nil
+}
+
+// certificateProblem returns why its certificate is not valid at this time, or an empty string.
+func (c serverCase) certificateProblem() string {
+	certificate := c.said.certificate
+	switch {
+	case certificate == nil, c.isAnother():
+		return ""
+	case c.evidence.at.After(certificate.NotAfter):
+		return "has a certificate that expired on " + certificate.NotAfter.UTC().Format(time.RFC3339)
+	case c.evidence.at.Before(certificate.NotBefore):
+		return "has a certificate that is not valid before " + certificate.NotBefore.UTC().Format(time.RFC3339)
+	}
+	return ""
+}
+
+// responds answers whether the server responds at its address. A failure at a guessed address counts if something else speaks against the
+// server too, or if the guess was right for another server.
+func (c serverCase) responds() Answer {
+	switch {
+	case c.runs(), isResponse(c.said.err):
+		return Yes
+	case c.said.err == nil, errors.Is(c.said.err, nomad.ErrInvalidResponse), errors.Is(c.said.err, nomad.ErrInvalidArgument):
+		return Unknown
+	case c.said.isNamed, !isAlive(c.member), c.isDown(), c.certificateProblem() != "":
+		return No
+	}
+	for name, t := range c.evidence.direct {
+		if !t.isNamed && t.view != nil && t.name() == name {
+			return No
+		}
+	}
+	return Unknown
+}
+
+// isSound answers whether the region can count on the server in its next election. Where there was too little time for the leader's
+// reports, the server's own word counts.
+func (c serverCase) isSound() Answer {
+	switch {
+	case !isAlive(c.member), c.certificateProblem() != "", c.isReplaced():
+		return No
+	case c.standing == well:
+		return Yes
+	case c.standing != unsettled, c.responds() == No:
+		return No
+	case c.runs() && c.said.knowsLeader == Yes:
+		return Yes
+	}
+	return Unknown
+}
+
+// problem returns what was seen to be wrong with the server, or an empty string.
+func (c serverCase) problem() string {
+	if problem := c.certificateProblem(); problem != "" {
+		return problem
+	}
+	isMissed := !isAlive(c.member) || c.standing == silent
+	switch {
+	case c.isReplaced():
+		return "is replaced: " + show.Message(c.said.name(), 100) + " runs at its address"
+	case c.runs() && isMissed && c.said.knowsLeader == No && c.hasLeader == Yes:
+		return "runs, but is cut off from the leader"
+	case c.runs() && !isAlive(c.member):
+		return "runs, but gossip lists it as " + string(c.member.Status)
+	case c.runs() && isMissed:
+		return "did not respond to the leader, but responds at " + c.said.address
+	case c.member.Status == nomad.StatusLeft:
+		return c.leftProblem()
+	}
+	problem := c.raftProblem()
+	if !isAlive(c.member) {
+		problem = string(c.member.Status)
+	}
+	switch {
+	case c.runs(), c.said.address == "":
+		return problem
+	case c.said.isNamed && problem == "":
+		return "cannot be asked: " + briefly(c.said.err)
+	case c.said.isNamed:
+		return problem + ": " + briefly(c.said.err)
+	case problem == "" && c.hasLeader != Yes: // No leader can say which servers are missing.
+		return c.failureOfGuess()
+	case isAlive(c.member) && isMissed && !c.isAnother():
+		return problem + ", and " + c.failureOfGuess()
+	}
+	return problem
+}
+
+// failureOfGuess says why the server was not heard at an address that is a guess.
+func (c serverCase) failureOfGuess() string {
+	why := "another agent responds there"
+	if c.said.err != nil {
+		why = briefly(c.said.err)
+	}
+	return "cannot be asked at the guessed address " + c.said.address + ": " + why
+}
+
+// leftProblem says what to do about a server that is marked as left. Nomad also marks those that have died or hang.
+func (c serverCase) leftProblem() string {
+	const remove = "remove it with nomad server force-leave -prune"
+	all := c.evidence.listers(c.member.Region())
+	listers := slices.DeleteFunc(slices.Clone(all), func(t testimony) bool {
+		return !slices.ContainsFunc(t.view.Members, func(m nomad.Member) bool { return m.Name == c.member.Name })
+	})
+	command := remove
+	if len(listers) < len(all) {
+		command = fmt.Sprintf("%s -address=%s %s, because %s still lists it", remove, listers[0].address, show.Line(c.member.Name), listers[0].title())
+	}
+	if isTimeout(c.said.err) && c.responds() == No {
+		return "left, and gives no response at " + c.said.address + ": restart it, or " + command
+	}
+	return "left: start it, or " + command
+}
+
+// raftProblem returns what the reports of the leader show to be wrong with the server, or leave in doubt.
+func (c serverCase) raftProblem() string {
+	m := c.member
+	needsNoVote := m.Tags["nonvoter"] != "" || m.Tags["ap_zone"] != "" // in Nomad Enterprise
+	switch {
+	case len(c.reports) == 0:
+		return ""
+	case !c.inRaft && slices.ContainsFunc(c.reports.latest().Servers, func(s raftServer) bool { return s.Name == m.Name }):
+		return "has a new ID, and Raft still has its former one"
+	case !c.inRaft:
+		return "is not in Raft"
+	case c.standing == silent:
+		return "did not respond to the leader"
+	case !c.report.Voter && !needsNoVote:
+		return "cannot vote yet"
+	case c.standing == notStored:
+		return "did not store what the leader has"
+	case c.standing == behind:
+		return "fell behind the leader"
+	case c.standing == unsettled:
+		return "was not seen to keep up with the leader in time"
+	}
+	return ""
+}
+
+// briefly returns why a request has failed, without the request: the same problem of several servers has the same text.
+func briefly(err error) string {
+	var (
+		response   *nomad.APIError
+		unverified *tls.CertificateVerificationError
+		system     *os.SyscallError
+		network    *net.OpError
+	)
+	switch {
+	case errors.As(err, &response) && response.StatusCode == http.StatusUnauthorized:
+		return http.StatusText(response.StatusCode)
+	case errors.As(err, &response):
+		request := fmt.Sprintf("nomad: %s %s%s: %d ", response.Method, response.Address, response.Path, response.StatusCode)
+		return strings.TrimPrefix(show.Error(response), request)
+	case isTimeout(err):
+		return "no response"
+	case errors.As(err, &unverified):
+		return show.Error(unverified.Err)
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return http.ErrSchemeMismatch.Error()
+	case errors.As(err, &system):
+		return show.Error(system.Err)
+	case errors.As(err, &network):
+		return show.Error(network.Err)
+	}
+	return strings.TrimPrefix(show.Error(err), "nomad: ")
+}
+
+// explained is an error with a text of its own.
+type explained struct {
+	text string
+	err  error
+}
+
+func (e explained) Error() string { return e.text }
+func (e explained) Unwrap() error { return e.err }
