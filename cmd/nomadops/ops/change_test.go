@@ -36,6 +36,7 @@ func TestJoin(t *testing.T) {
 		assert.Equal(t, 1, got.code, "the address that can be joined does not hide the other one")
 		assert.GreaterOrEqual(t, time.Since(started), 2*time.Minute)
 		matches(t, got.out, `^not joined\n  127.0.0.1:1: .*connection refused$`)
+		assert.Equal(t, 1, strings.Count(got.log, "not yet: 127.0.0.1:1: "), got.log)
 
 		started = time.Now()
 		other := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("other")), nomadtest.GossipKey(randomKey()))
@@ -66,8 +67,8 @@ func TestRefusedMember(t *testing.T) {
 		got := run(t, agent, "join", "-timeout", "5s", "127.0.0.1:1", "server-2.global/"+address)
 		assert.Equal(t, 1, got.code)
 		matches(t, got.out, `^not joined\n  127.0.0.1:1: it responds, but is no member: another server may have its name, also a dead one\n\n`)
-		matches(t, got.log, `^nomadops: joining without agent:write is deprecated\nnomadops: joined server-2.global/`+address+`\n$`)
-		assert.Equal(t, 2, strings.Count(got.log, "\n"))
+		matches(t, got.log, `^nomadops: joining without agent:write is deprecated\nnomadops: not yet: 127.0.0.1:1: it responds, but is no member: .*\nnomadops: joined server-2.global/`+address+`\n$`)
+		assert.Equal(t, 3, strings.Count(got.log, "\n"))
 		assert.Zero(t, run(t, agent, "join", "localhost:"+address[strings.LastIndex(address, ":")+1:]).code)
 	})
 }
@@ -154,4 +155,44 @@ func TestRotationWithoutADeadServer(t *testing.T) {
 // TestDigest has the digest that base64 -d key | sha256sum prints.
 func TestDigest(t *testing.T) {
 	assert.Equal(t, "630dcd29", digest(nomad.NewSecret("AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=")))
+}
+
+// TestJoinSaysWhyAtOnce is interrupted long before its time is over.
+func TestJoinSaysWhyAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t).Agent("server-1")
+		ctx, interrupt := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer interrupt()
+		var log buffer
+		assert.Equal(t, 2, Run(ctx, "nomadops", []string{"join", "-address", agent.URL(), "127.0.0.1:1"}, io.Discard, &log))
+		matches(t, log.String(), `^nomadops: not yet: 127.0.0.1:1: .*connection refused$`)
+	})
+}
+
+// TestProfileOfHungServer names the server that hangs, and not the one that forwards the request to it.
+func TestProfileOfHungServer(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		args := []string{"profile", "-type", "heap", "-server-id", "server-3", "-address", addresses(cluster)}
+		got := runAs(t, "nomadops", args...)
+		assert.Zero(t, got.code, "only its HTTP hangs: %s", got.log)
+
+		cluster.Agent("server-1").Inject(nomadtest.Stall(), nomadtest.On("pprof/"))
+		started := time.Now()
+		got = runAs(t, "nomadops", args...)
+		assert.Equal(t, result{2, "", "nomadops: server-3: no response through " + cluster.URL("server-1") + " within 2s, and it does not respond at its own address\n"}, got)
+		assert.Equal(t, 4*time.Second, time.Since(started), "exact in simulated time")
+	})
+}
+
+// TestRotationNamesAHungServer says so before the first step, which waits for it.
+func TestRotationNamesAHungServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.GossipKey(randomKey()))
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		got := runAs(t, "nomadops", "rotate-key", "-out", filepath.Join(t.TempDir(), "key"), "-address", addresses(cluster))
+		matches(t, got.log, `\Anomadops: server-3.global: it does not respond at its own address$`)
+	})
 }

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,7 @@ func joinAll(ctx context.Context, c *call) error {
 		late.Stop()
 		defer time.AfterFunc(1500*time.Millisecond, late.Start).Stop()
 	}
-	server := c.agent(ctx)
+	server := c.bestAgent(ctx)
 	limited, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	var members *nomad.Members // and why not all is joined, as of the last attempt that ended
@@ -63,7 +64,8 @@ func joinAll(ctx context.Context, c *call) error {
 }
 
 // attempt joins the addresses one by one, because of several an agent reports only how many it joined. Who can be joined is
-// alive. It is hopeless to go on if a server has another gossip key. said has what earlier attempts printed.
+// alive. It is hopeless to go on if a server has another gossip key. Each problem is printed as soon as it is
+// known, and said has what earlier attempts have printed.
 func (c *call) attempt(ctx context.Context, server *nomad.Client, addresses []string, said map[string]bool) (
 	members *nomad.Members, problems []string, hopeless bool, err error) {
 	say := func(text string) {
@@ -72,20 +74,29 @@ func (c *call) attempt(ctx context.Context, server *nomad.Client, addresses []st
 		}
 		said[text] = true
 	}
+	notYet := func(problem string) {
+		say("not yet: " + problem)
+		problems = append(problems, problem)
+	}
 	var asked []string
 	for _, address := range addresses {
 		result, err := server.Agent.Join(ctx, address)
-		if response := (*nomad.APIError)(nil); errors.Is(err, nomad.ErrJoinFailed) && errors.As(err, &response) {
+		var response *nomad.APIError
+		switch {
+		case errors.Is(err, nomad.ErrJoinFailed) && errors.As(err, &response):
 			_, why, _ := strings.Cut(response.Message, "* ")
-			why = strings.TrimSpace(strings.TrimPrefix(why, "failed to join "+address+": "))
+			why = strings.TrimSpace(strings.TrimPrefix(cmp.Or(why, response.Message), "failed to join "+address+": "))
 			if strings.Contains(why, "crypt") { // encrypted, decrypt, encryption
 				hopeless, why = true, "it has another gossip key: "+why
 			}
-			problems = append(problems, address+": "+why)
-		} else if err != nil {
+			notYet(address + ": " + why)
+		case err != nil:
 			return nil, nil, false, err
-		} else if asked = append(asked, address); result.Warning != "" {
-			say(result.Warning)
+		default:
+			asked = append(asked, address)
+			if result.Warning != "" {
+				say(result.Warning)
+			}
 		}
 	}
 	if members, err = server.Agent.Members(ctx); err != nil {
@@ -93,17 +104,23 @@ func (c *call) attempt(ctx context.Context, server *nomad.Client, addresses []st
 	}
 	for _, address := range asked { // The pool can refuse one whose name another server has, also a dead one.
 		if err := isMember(ctx, members, address); err != nil {
-			problems = append(problems, address+": "+err.Error())
+			notYet(address + ": " + err.Error())
 		} else {
 			say("joined " + address)
 		}
 	}
 	if n, want := alive(members), c.Int("expect"); n < want {
-		problems = append(problems, fmt.Sprintf("%d of %d members are alive", n, want))
+		notYet(fmt.Sprintf("%d of %d members are alive", n, want))
 	}
 	if len(problems) == 0 {
-		if _, err := server.Status.Leader(ctx); err != nil {
-			problems = []string{"there is no leader"}
+		_, err := server.Status.Leader(ctx)
+		switch {
+		case errors.Is(err, nomad.ErrNoLeader):
+			notYet("there is no leader")
+		case err != nil && ctx.Err() != nil && said["not yet: there is no leader"]: // The agent was waiting for one again.
+			problems = append(problems, "there is no leader")
+		case err != nil:
+			notYet("no leader responds: " + brief(err))
 		}
 	}
 	return members, problems, hopeless, nil

@@ -160,7 +160,7 @@ func TestNodeID(t *testing.T) {
 	t.Chdir(t.TempDir())
 	cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(2), nomadtest.Debug())
 	id := cluster.Agent("client-1").NodeID()
-	for _, begin := range []string{id, id[:8], id[:9], id[:10], id[:11]} {
+	for _, begin := range []string{id, id[:8], id[:9], id[:10], id[:11], "client-1"} {
 		got := run(t, cluster.Agent("server-1"), "profile", "-type", "heap", "-f", "-node-id", begin)
 		assert.Zero(t, got.code, got.log)
 	}
@@ -222,17 +222,6 @@ func TestOtherRegionsCertificate(t *testing.T) {
 	got = runAs(t, "nomadops", append(args, cluster.URL("server-1")+","+plain)...)
 	assert.Equal(t, 1, got.code)
 	matches(t, got.out+got.log, `cannot be asked: .*HTTP response to HTTPS client|^nomadops: https://\S+: .*HTTP response to HTTPS client`)
-}
-
-// TestErrors has errors of which the same problem must have the same text.
-func TestErrors(t *testing.T) {
-	for text, want := range map[string]string{
-		"x509: certificate has expired or is not yet valid: current time 2026-12-22T23:49:53Z is after 2026-12-19T23:49:34Z": "x509: certificate has expired on 2026-12-19T23:49:34Z",
-		"read tcp 127.0.0.1:51234->10.0.0.1:4646: connection reset":                                                          "read tcp 10.0.0.1:4646: connection reset",
-		"nomad: GET https://10.0.0.1:4646/v1/agent/self: remote error: tls: expired certificate":                             "https://10.0.0.1:4646: it refuses the certificate at -client-cert: expired certificate",
-	} {
-		assert.Equal(t, want, reason(errors.New(text)))
-	}
 }
 
 // TestClosedPipe has the reader of the output end, as head does.

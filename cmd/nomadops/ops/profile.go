@@ -21,51 +21,81 @@ func profile() *cli.Command {
 		stringFlag("type", "`type`: "+strings.Join(types[:5], ", ")+",\n"+strings.Join(types[5:], ", "), "cpu", types...),
 		durationFlag("duration seconds", "record cpu and trace for this `time`, at most 1h", 5*time.Second, time.Second),
 		listFlag(serverNames, "the server of this `name`, or leader"),
-		listFlag(nodeNames, "the client agent with this node `ID`, or its beginning"),
+		listFlag(nodeNames, "the client agent with this name or node `ID`, or the beginning of that"),
 		stringFlag("o", "`file` to write, or - for standard output\n(default <agent>-<type>.pprof or .trace)", ""),
 		boolFlag("f", "replace the file if it exists"))
 }
 
-func takeProfile(ctx context.Context, c *call) error {
-	kind, servers, ids := c.String("type"), c.StringSlice("server-id"), c.StringSlice("node-id")
+// profiled returns the route to the agent that -server-id or -node-id names, with that name.
+func (c *call) profiled(ctx context.Context, servers, ids []string) (route, error) {
 	name := strings.Join(slices.Concat(servers, ids), ",")
+	cluster, err := c.lookFor(ctx, servers)
+	var routes []route
+	if err == nil {
+		routes, err = c.routesIn(ctx, cluster, servers, ids)
+	}
+	if len(routes) > 1 && len(ids) == 0 { // Regions can have servers of the same name.
+		own, err := c.agentFor(cluster, "").Agent.Members(ctx)
+		if err != nil {
+			return route{}, err
+		}
+		routes = slices.DeleteFunc(routes, func(r route) bool { return r.region != own.ServerRegion })
+	}
+	switch {
+	case errors.Is(err, nomad.ErrPermissionDenied) && len(ids) > 0: // The agent may know it by this name.
+		return route{name: name, client: c.bestAgent(ctx), target: nomad.OnNode(name)}, nil
+	case errors.Is(err, nomad.ErrPermissionDenied):
+		return route{name: name, client: c.bestAgent(ctx), target: nomad.OnServer(name)}, nil
+	case err != nil:
+		return route{}, err
+	case len(routes) != 1 || name == "all":
+		return route{}, fmt.Errorf("want the name or ID of one agent, and not %q", name)
+	}
+	r := routes[0]
+	if err := r.hangs(ctx); err != nil {
+		return route{}, fmt.Errorf("%s: %w", name, err)
+	}
+	r.name = name
+	return r, nil
+}
+
+// itself returns the route to the agent at -address.
+func (c *call) itself(ctx context.Context) (route, error) {
+	r := route{client: c.bestAgent(ctx)}
+	self, err := r.client.Agent.Self(ctx)
+	if err != nil {
+		return route{}, err
+	}
+	if region := self.Config.Region; len(c.regions) > 0 && c.regions[0] != region {
+		return route{}, fmt.Errorf("the agent is in region %s: name one in %s with -server-id", region, c.regions[0])
+	}
+	id := self.Stats.NodeID()
+	r.name = cmp.Or(self.Config.NodeName, strings.TrimSuffix(self.Member.Name, "."+self.Config.Region), id[:min(8, len(id))], "agent")
+	if !self.Config.Server.Enabled { // Without a target a client agent has its server profiled.
+		r.target = nomad.OnNode(id)
+	}
+	return r, nil
+}
+
+func takeProfile(ctx context.Context, c *call) (err error) {
+	kind, servers, ids := c.String("type"), c.StringSlice("server-id"), c.StringSlice("node-id")
 	timed := kind == "cpu" || kind == "trace"
 	if c.IsSet("duration") && !timed {
 		return fmt.Errorf("-duration and -type %s exclude each other", kind)
 	}
-	agent := c.agent(ctx)
-	opts := nomad.ProfileOptions{Type: nomad.ProfileType(strings.Replace(kind, "cpu", string(nomad.ProfileCPU), 1))}
+	var r route
+	if strings.Join(slices.Concat(servers, ids), "") == "" {
+		r, err = c.itself(ctx)
+	} else {
+		r, err = c.profiled(ctx, servers, ids)
+	}
+	if err != nil {
+		return err
+	}
+	name, agent := r.name, r.client
+	opts := nomad.ProfileOptions{Type: nomad.ProfileType(strings.Replace(kind, "cpu", string(nomad.ProfileCPU), 1)), Target: r.target}
 	if timed {
 		opts.Duration = c.Duration("duration")
-	}
-	if name != "" {
-		if opts.Target = nomad.OnServer(name); len(ids) > 0 {
-			opts.Target = nomad.OnNode(name)
-		}
-		members, routes, err := c.routes(ctx, agent, servers, ids)
-		if len(routes) > 1 && len(ids) == 0 { // Regions can have servers of the same name.
-			routes = slices.DeleteFunc(routes, func(r route) bool { return r.region != members.ServerRegion })
-		}
-		if len(routes) == 1 && name != "all" {
-			agent, opts.Target = routes[0].client, routes[0].target
-		} else if err == nil {
-			return fmt.Errorf("want the name or ID of one agent, and not %q", name)
-		} else if !errors.Is(err, nomad.ErrPermissionDenied) { // Otherwise the agent may know it by this name.
-			return err
-		}
-	} else {
-		self, err := agent.Agent.Self(ctx)
-		if err != nil {
-			return err
-		}
-		if region := self.Config.Region; len(c.regions) > 0 && c.regions[0] != region {
-			return fmt.Errorf("the agent is in region %s: name one in %s with -server-id", region, c.regions[0])
-		}
-		id := self.Stats.NodeID()
-		name = cmp.Or(self.Config.NodeName, strings.TrimSuffix(self.Member.Name, "."+self.Config.Region), id[:min(8, len(id))], "agent")
-		if !self.Config.Server.Enabled { // Without a target a client agent has its server profiled.
-			opts.Target = nomad.OnNode(id)
-		}
 	}
 	extension, tool := ".pprof", "go tool pprof -http=: "
 	if kind == "trace" {
@@ -73,7 +103,7 @@ func takeProfile(ctx context.Context, c *call) error {
 	}
 	path := cmp.Or(c.String("o"), fileName(name)+"-"+kind+extension)
 	size, refused := int64(0), false
-	err := c.create(path, c.Bool("f"), func(w io.Writer) error {
+	err = c.create(path, c.Bool("f"), func(w io.Writer) error {
 		if timed {
 			c.note("profiling %s for %v", name, opts.Duration)
 		}

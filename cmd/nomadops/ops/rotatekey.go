@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/survey"
 )
 
 func rotateKey() *cli.Command {
@@ -46,7 +47,14 @@ func rotate(ctx context.Context, c *call) (err error) {
 	if c.demo != nil {
 		c.demo.Agent("server-3").Start()
 	}
-	key, agent := nomad.NewSecret(text), c.agent(ctx)
+	cluster, err := c.glance(ctx, everyServer, survey.WithRegions())
+	if err != nil {
+		return err
+	}
+	for _, problem := range absentServers(cluster) { // Serf takes its time to miss them.
+		c.note("%s", problem)
+	}
+	key, agent := nomad.NewSecret(text), c.agentFor(cluster, "")
 	for _, step := range []string{"check", "save", "install", "verify", "use", "verify", "remove"} {
 		if step == "save" && out == "" || step == "remove" && c.Bool("keep") {
 			continue
@@ -113,14 +121,36 @@ func rotationStep(ctx context.Context, agent *nomad.Client, step string, key nom
 // explain adds what an agent does not report: which servers cause an error, and that there are no keys.
 func (c *call) explain(ctx context.Context, agent *nomad.Client, err error) error {
 	if strings.Contains(err.Error(), "nodes reported") {
-		if report, _, _ := c.survey(ctx); report != nil && !report.OK() {
-			return fmt.Errorf("%w: %s", err, strings.Join(c.problemsOf(report, nil), "; "))
+		cluster, _ := c.glance(ctx, everyServer, survey.WithRegions())
+		if absent := absentServers(cluster); len(absent) > 0 {
+			return fmt.Errorf("%w: %s", err, strings.Join(absent, "; "))
 		}
 	}
 	if self, _ := agent.Agent.Self(ctx); self != nil && self.Stats["serf"]["encrypted"] == "false" {
 		return errors.New("gossip is not encrypted, so there is no key to replace: set server.encrypt")
 	}
 	return err
+}
+
+// absentServers returns a line for the servers of a look, if there is one, that may not take part in a change of keys.
+func absentServers(cluster *survey.Cluster) []string {
+	if cluster == nil {
+		return nil
+	}
+	names := map[string][]string{} // by problem
+	for _, s := range serversOf(cluster) {
+		problem := ""
+		switch {
+		case s.Responds == survey.No:
+			problem = whyNotAsked(s)
+		case s.Member.Status != nomad.StatusAlive:
+			problem = s.Problem
+		default:
+			continue
+		}
+		names[problem] = append(names[problem], s.Member.Name)
+	}
+	return lines(names, ": ")
 }
 
 // keysOf returns the keys, unless a server would miss a change: keyrings count only servers that can be reached.
@@ -131,8 +161,8 @@ func keysOf(ctx context.Context, agent *nomad.Client) (*nomad.Keyring, error) {
 	}
 	for m := range members.All() {
 		if m.Status != nomad.StatusAlive { // Nomad takes a server that has died for one that has left.
-			return nil, fmt.Errorf("%w: %s would miss the change, because its status is %s: start it, or remove it with nomad server force-leave -prune",
-				errNotReady, m.Name, m.Status)
+			return nil, fmt.Errorf("%w: %s would miss the change, because its status is %s: start it, or remove it with "+
+				"nomad server force-leave -prune -address=%s %s", errNotReady, m.Name, m.Status, agent.Address(), m.Name)
 		}
 	}
 	return agent.Agent.ListKeys(ctx)

@@ -28,31 +28,37 @@ type route struct {
 	self          *nomad.Self // what it reports about itself, if it does
 }
 
+// routeLimit is how long an agent has to show that it responds.
+const routeLimit = 2 * time.Second
+
+var errSilent = errors.New("it does not respond at its own address")
+
 // direct has the agent asked itself if it has an address and responds there. Without a name any agent will do.
 func (r *route) direct(ctx context.Context) {
 	if r.address == "" {
 		return
 	}
 	client, err := survey.Direct(r.client, r.address, r.role, r.region)
-	if r.why = err; err != nil {
+	if err != nil {
+		r.why = err
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, routeLimit)
 	defer cancel()
 	self, err := client.Agent.Self(ctx)
 	switch {
 	case errors.As(err, new(*nomad.APIError)): // It responds, and will refuse the rest too.
 		err = nil
 	case errors.Is(err, context.DeadlineExceeded):
-		err = errors.New("it does not respond at its own address")
+		err = errSilent
 	case err == nil && r.name == "":
 		r.name = show.Message(cmp.Or(self.Member.Name, self.Config.NodeName), 100)
 	case err == nil && r.name != self.Member.Name && r.target != nomad.OnNode(self.Stats.NodeID()):
-		err = fmt.Errorf("%w: %s responds in its place: name the addresses of all servers with -address", nomad.ErrInvalidResponse,
-			cmp.Or(self.Member.Name, self.Config.NodeName))
+		err = fmt.Errorf("%s responds in its place: name the addresses of all servers with -address", cmp.Or(self.Member.Name, self.Config.NodeName))
 		self = nil
 	}
-	if r.why = err; err == nil || r.name == "" {
+	r.why = err
+	if err == nil || r.name == "" {
 		r.client, r.self = client, self
 		if r.isForwarded() {
 			r.target = nomad.Target{}
@@ -64,81 +70,137 @@ func (r *route) direct(ctx context.Context) {
 // isForwarded reports whether a server is asked through another agent. That does not return its stored log and configuration.
 func (r *route) isForwarded() bool { return strings.HasPrefix(r.target.String(), "server") }
 
-// routes returns the routes to servers and client agents in the region at -region, or in all, and the members of the pool there: see
-// servers and nodes.
-func (c *call) routes(ctx context.Context, agent *nomad.Client, names, ids []string) (*nomad.Members, []route, error) {
-	members, err := agent.Agent.Members(ctx)
+// hangs returns an error if an agent responds neither at its own address nor through the agent that forwards requests to it. A request for
+// it would wait for its whole time, and then blame the one that forwards.
+func (r *route) hangs(ctx context.Context) error {
+	if r.why == nil || r.target == (nomad.Target{}) {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, routeLimit)
+	defer cancel()
+	profile, err := r.client.Agent.Profile(limited, nomad.ProfileOptions{Type: "threadcreate", Target: r.target}) // the smallest one
+	if err == nil {
+		profile.Close()
+	}
+	if !isTimeout(err) || ctx.Err() != nil {
+		return nil
+	}
+	return fmt.Errorf("no response through %s within %v, and %s", r.client.Address(), routeLimit, brief(r.why))
+}
+
+// isNamed reports whether one of the names at -server-id can mean a server.
+func isNamed(m nomad.Member, names ...string) bool {
+	own := []string{"all", m.Name, strings.TrimSuffix(m.Name, "."+m.Region()), m.ID()}
+	return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(own, name) })
+}
+
+// lookFor is the look for routes: it asks the servers that the names at -server-id can mean who they are.
+func (c *call) lookFor(ctx context.Context, names []string) (*survey.Cluster, error) {
+	isWanted := func(m nomad.Member) bool { return isNamed(m, names...) || slices.Contains(names, "leader") }
+	return c.glance(ctx, isWanted, survey.WithSelf())
+}
+
+// routesIn returns the routes to servers and client agents in the regions of a look: see servers and nodes.
+func (c *call) routesIn(ctx context.Context, cluster *survey.Cluster, names, ids []string) ([]route, error) {
+	servers, err := c.servers(ctx, cluster, names)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	slices.SortFunc(members.Members, nomad.CompareMembers)
-	regions := regionsOf(members.Members)
-	if members.Members = slices.DeleteFunc(members.Members, c.elsewhere); len(members.Members) == 0 {
-		return nil, nil, fmt.Errorf("there is no region %q, but %s", c.String("region"), strings.Join(regions, ", "))
-	}
-	servers, err := c.servers(ctx, agent, members.Members, names)
-	if err != nil {
-		return nil, nil, err
-	}
-	nodes, err := c.nodes(ctx, agent, members.Members, ids)
-	return members, append(servers, nodes...), err
+	nodes, err := c.nodes(ctx, cluster, ids)
+	return append(servers, nodes...), err
 }
 
 // servers returns the routes to all servers, the leader, or those with a name or ID.
-func (c *call) servers(ctx context.Context, agent *nomad.Client, members []nomad.Member, names []string) (routes []route, err error) {
+func (c *call) servers(ctx context.Context, cluster *survey.Cluster, names []string) (routes []route, err error) {
 	leader := ""
 	if slices.Contains(names, "leader") {
-		if leader, err = agent.Status.Leader(ctx); err != nil {
+		leader, err = c.agentFor(cluster, "").Status.Leader(ctx)
+		if err != nil {
 			return nil, err
 		}
 	}
 	for _, name := range names {
 		before := len(routes)
-		for _, m := range members {
-			named := []string{"all", m.Name, strings.TrimSuffix(m.Name, "."+m.Region()), m.ID()}
-			if slices.Contains(named, name) || name == "leader" && m.IsLeader(leader) {
-				client, _ := agent.With(nomad.WithRegion(m.Region()))
-				routes = append(routes, route{name: m.Name, address: c.address(m), role: nomad.RoleServer, region: m.Region(),
-					status: string(m.Status), client: client, target: nomad.OnServer(m.Name)})
+		for _, s := range serversOf(cluster) {
+			if isNamed(s.Member, name) || name == "leader" && s.Member.IsLeader(leader) {
+				routes = append(routes, c.routeTo(cluster, s))
 			}
 		}
 		if len(routes) == before {
 			return nil, fmt.Errorf("-server-id: no server has the name %q", name)
 		}
 	}
-	each(len(routes), func(i int) { routes[i].direct(ctx) })
 	return routes, nil
 }
 
-// nodes returns the routes to the client agents whose node IDs begin with one of ids, or to all that are not down. If a region does not
-// list all, it also returns why.
-func (c *call) nodes(ctx context.Context, agent *nomad.Client, members []nomad.Member, ids []string) (routes []route, err error) {
+// routeTo returns the route to a server: to its address if it has responded there, and otherwise through another agent.
+func (c *call) routeTo(cluster *survey.Cluster, s survey.RegionServer) route {
+	m := s.Member
+	r := route{name: m.Name, address: s.Address, role: nomad.RoleServer, region: m.Region(), status: string(m.Status),
+		client: c.agentFor(cluster, m.Region()), target: nomad.OnServer(m.Name)}
+	if s.Responds != survey.Yes {
+		r.why = errors.New(whyNotAsked(s))
+		return r
+	}
+	direct, err := survey.Direct(r.client, s.Address, r.role, r.region)
+	if err != nil {
+		r.why = err
+		return r
+	}
+	r.client, r.target = direct, nomad.Target{}
+	if i := slices.IndexFunc(cluster.Report.Servers, func(said survey.Server) bool { return said.Member.Name == m.Name }); i >= 0 {
+		r.self = cluster.Report.Servers[i].Self
+	}
+	return r
+}
+
+// nodes returns the routes to the client agents that ids mean: by the name of the node, the beginning of its ID, or all that are not
+// down. If a region does not list all, it also returns why.
+func (c *call) nodes(ctx context.Context, cluster *survey.Cluster, ids []string) (routes []route, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	filter, all := fmt.Sprintf(`ID matches "^(%s)"`, strings.Join(ids, "|")), slices.Contains(ids, "all")
-	if all {
-		filter += ` or Status != "down"`
-	}
+	var conditions []string
 	for _, id := range ids {
-		if id != "all" && strings.Trim(id, "-0123456789abcdef") != "" {
-			return nil, fmt.Errorf("-node-id %q: want the ID of a node, its beginning, or all", id)
+		switch {
+		case id == "" || strings.ContainsAny(id, "\"\\`"):
+			return nil, fmt.Errorf("-node-id %q: want the name of a node, its ID or the beginning of its ID, or all", id)
+		case id == "all":
+			conditions = append(conditions, `Status != "down"`)
+		case strings.Trim(id, "-0123456789abcdef") == "":
+			conditions = append(conditions, `ID matches "^`+id+`"`, `Name == "`+id+`"`)
+		default:
+			conditions = append(conditions, `Name == "`+id+`"`)
 		}
 	}
-	for _, region := range regionsOf(members) {
-		client, _ := agent.With(nomad.WithRegion(region))
-		var nodes []struct{ ID string }
-		query := url.Values{"stale": {""}, "filter": {filter}}
-		if _, failed := client.Do(ctx, &nomad.Request{Path: "/v1/nodes", Query: query}, &nodes); failed != nil {
-			err = fmt.Errorf("region %s does not list its nodes: %w", region, failed)
+	type node struct{ ID, Name, region string }
+	var found []node
+	for _, r := range cluster.Regions {
+		var nodes []node
+		query := url.Values{"stale": {""}, "filter": {strings.Join(conditions, " or ")}}
+		if _, failed := c.agentFor(cluster, r.Name).Do(ctx, &nomad.Request{Path: "/v1/nodes", Query: query}, &nodes); failed != nil {
+			err = fmt.Errorf("region %s does not list its nodes: %w", r.Name, failed)
 		}
-		for _, node := range nodes {
-			routes = append(routes, route{name: node.ID, role: nomad.RoleClient, region: region, client: client, target: nomad.OnNode(node.ID)})
+		for _, n := range nodes {
+			found = append(found, node{n.ID, n.Name, r.Name})
 		}
 	}
+	all, isMeant := slices.Contains(ids, "all"), map[string]bool{} // by ID
 	for _, id := range ids {
-		if id != "all" && !slices.ContainsFunc(routes, func(r route) bool { return strings.HasPrefix(r.name, id) }) {
-			return nil, fmt.Errorf("-node-id: %w", cmp.Or(err, fmt.Errorf("no node has an ID that begins with %q", id)))
+		isName := slices.ContainsFunc(found, func(n node) bool { return n.Name == id }) // A name such as c1 can be the beginning of an ID too.
+		isFound := id == "all"
+		for _, n := range found {
+			if id == "all" || n.Name == id || !isName && strings.HasPrefix(n.ID, id) {
+				isMeant[n.ID], isFound = true, true
+			}
+		}
+		if !isFound {
+			return nil, fmt.Errorf("-node-id: %w", cmp.Or(err, fmt.Errorf("no node has the name %q, or an ID that begins with it", id)))
+		}
+	}
+	for _, n := range found {
+		if isMeant[n.ID] {
+			routes = append(routes, route{name: n.ID, role: nomad.RoleClient, region: n.region, client: c.agentFor(cluster, n.region), target: nomad.OnNode(n.ID)})
 		}
 	}
 	if !all {

@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -16,7 +15,6 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
-	"github.com/nomad-go/nomad/watch"
 )
 
 func status() *cli.Command {
@@ -25,7 +23,7 @@ func status() *cli.Command {
 		stringFlag("status", "print only servers with this `status`: alive, leaving, left or failed", "", "alive", "leaving", "left", "failed"),
 		boolFlag("self", "check the health of the agent, not of the cluster"),
 		listFlag("role", "with -self, check only this `role`: server or client"),
-		durationFlag("wait", "wait up to this `time` until one more server may be stopped", 0, 0),
+		durationFlag("wait", "wait up to this `time` until one more server may be stopped; 0 to ask once", 0, 0),
 		boolFlag("quiet", "print only errors"),
 		&cli.BoolFlag{Name: "watch", Hidden: true}) // of the program members
 }
@@ -34,7 +32,7 @@ func statusOrHealth(ctx context.Context, c *call) error {
 	switch {
 	case c.Bool("watch"):
 		return watchCluster(ctx, c)
-	case c.Duration("wait") > 0:
+	case c.IsSet("wait"):
 		return c.wait(ctx)
 	case c.Bool("self"):
 		return c.rounds(ctx, c.health)
@@ -58,11 +56,15 @@ func (c *call) health(ctx context.Context) error {
 }
 
 func (c *call) status(ctx context.Context) error {
-	regions, err := c.look(ctx)
+	var options []survey.Option
+	if c.name == "members" { // which sends requests only to the agents at -address
+		options = append(options, survey.WithAddress(func(nomad.Member) string { return "" }))
+	}
+	cluster, err := c.look(ctx, options...)
 	if err != nil {
 		return err
 	}
-	others := c.failures()
+	regions, others := cluster.Regions, cluster.Problems
 	shown, wrong := 0, len(others) > 0
 	for _, r := range regions {
 		if c.name == "members" { // which needs no more than node:read, and does not mind a server that has left
@@ -80,7 +82,7 @@ func (c *call) status(ctx context.Context) error {
 		wrong = wrong || len(r.Servers) > 0 && faults(r) > 0
 	}
 	for _, problem := range others {
-		c.note("%s", problem)
+		c.note("%s", brief(problem))
 	}
 	if shown == 0 {
 		return cli.Exit("no such server", 1)
@@ -90,42 +92,6 @@ func (c *call) status(ctx context.Context) error {
 		c.note("-demo: a server has failed on purpose, so the exit code is 1")
 	}
 	return failure(wrong)
-}
-
-// wait waits until the next server may be stopped.
-func (c *call) wait(ctx context.Context) error {
-	end, said := time.Now().Add(c.Duration("wait")), ""
-	for ; ; pause(ctx, 2*time.Second) {
-		regions, err := c.look(ctx)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		against := c.failures()
-		if err != nil {
-			against = []string{reason(err)}
-		}
-		isSingle := func(r *survey.Region) bool { return len(r.Servers) == 1 && r.Servers[0].Member.Tags["expect"] <= "1" }
-		hasLarger := slices.ContainsFunc(regions, func(r *survey.Region) bool { return !isSingle(r) })
-		for _, r := range regions {
-			if hasLarger && isSingle(r) && r.Leader != "" { // It never has a server to spare, so a leader is all that it needs.
-				continue
-			}
-			if err := r.MayStop(); err != nil {
-				against = append(against, brief(err))
-			}
-		}
-		if len(against) == 0 {
-			c.show(regions)
-			return nil
-		}
-		if why := strings.Join(against, "; "); why != said {
-			c.note("not yet: %s", why)
-			said = why
-		}
-		if !time.Now().Before(end) {
-			return cli.Exit("stop no other server", 1)
-		}
-	}
 }
 
 // server is what is printed about a server.
@@ -148,6 +114,9 @@ type server struct {
 
 // show prints what is wrong, the region with most of it first, and then the servers.
 func (c *call) show(regions []*survey.Region) {
+	for _, r := range slices.SortedStableFunc(slices.Values(regions), func(a, b *survey.Region) int { return faults(b) - faults(a) }) {
+		c.summarize(r)
+	}
 	rows := [][]string{{"NAME", "ADDRESS", "STATUS", "LEADER", "BUILD", "DATACENTER", "REGION", "VOTER", "HEALTHY", "CONTACT"}}
 	yes := func(b *bool) string {
 		if b == nil {
@@ -157,51 +126,12 @@ func (c *call) show(regions []*survey.Region) {
 	}
 	for _, r := range regions {
 		for _, s := range r.Servers {
-			m := s.Member
-			row := server{Name: m.Name, Address: m.Addr, Port: m.Port, Status: m.Status, RaftVersion: m.Tags["raft_vsn"], Build: m.Version(),
-				Datacenter: m.Datacenter(), Region: m.Region(), Tolerance: r.FailureTolerance, Problem: s.Problem}
-			if r.Leader != "" || errors.Is(errors.Join(r.Problems...), nomad.ErrNoLeader) {
-				row.Leader = new(m.Name == r.Leader)
-			}
-			if r.FailureTolerance != nil {
-				row.Voter, row.Healthy = &s.Voter, &s.Healthy
-			}
-			if s.InRaft {
-				row.LastContact = show.Duration(s.LastContact)
-			}
+			row := rowOf(r, s)
 			if c.Bool("json") {
 				c.json(row)
 			}
-			rows = append(rows, []string{m.Name, netip.AddrPortFrom(m.Addr, m.Port).String(), string(m.Status), yes(row.Leader), row.Build,
+			rows = append(rows, []string{row.Name, netip.AddrPortFrom(row.Address, row.Port).String(), string(row.Status), yes(row.Leader), row.Build,
 				row.Datacenter, row.Region, yes(row.Voter), yes(row.Healthy), cmp.Or(row.LastContact, "-")})
-		}
-	}
-	for _, r := range slices.SortedStableFunc(slices.Values(regions), func(a, b *survey.Region) int { return faults(b) - faults(a) }) {
-		alive := 0
-		names := map[string][]string{} // by problem
-		for _, s := range r.Servers {
-			if names[s.Problem] = append(names[s.Problem], s.Member.Name); s.Member.Status == nomad.StatusAlive {
-				alive++
-			}
-		}
-		delete(names, "")
-		var problems []string
-		for _, problem := range r.Problems {
-			if !errors.Is(problem, nomad.ErrNoLeader) { // as the first line says
-				problems = append(problems, brief(problem))
-			}
-		}
-		source := "; "
-		if r.FailureTolerance == nil { // and no leader knows better
-			source = "; gossip calls "
-		}
-		if c.Bool("json") {
-			for _, problem := range problems {
-				c.note("%s: %s", r.Name, problem)
-			}
-		} else if !c.Bool("quiet") || faults(r) > 0 {
-			first := fmt.Sprintf("%s%s%d of %s alive", r, source, alive, plural(len(r.Servers), "server"))
-			c.say(first, append(problems, lines(names, " ")...)...)
 		}
 	}
 	if c.Bool("json") || c.Bool("quiet") {
@@ -216,6 +146,62 @@ func (c *call) show(regions []*survey.Region) {
 	c.table(rows)
 }
 
+// rowOf returns what is printed about a server of a region.
+func rowOf(r *survey.Region, s survey.RegionServer) server {
+	m := s.Member
+	row := server{Name: m.Name, Address: m.Addr, Port: m.Port, Status: m.Status, RaftVersion: m.Tags["raft_vsn"], Build: m.Version(),
+		Datacenter: m.Datacenter(), Region: m.Region(), Tolerance: r.FailureTolerance, Problem: s.Problem}
+	if r.HasLeader != survey.Unknown {
+		row.Leader = new(m.Name == r.Leader)
+	}
+	if r.FailureTolerance != nil {
+		row.Voter, row.Healthy = &s.Voter, &s.Healthy
+	}
+	if s.InRaft && m.Status == nomad.StatusAlive { // Of another one the leader repeats its last response.
+		row.LastContact = show.Duration(s.LastContact)
+	}
+	return row
+}
+
+// summarize prints who leads a region, and below that what is wrong with it.
+func (c *call) summarize(r *survey.Region) {
+	var problems []string
+	for _, problem := range r.Problems {
+		if r.HasLeader != survey.No || !errors.Is(problem, nomad.ErrNoLeader) { // which the first line says
+			problems = append(problems, brief(problem))
+		}
+	}
+	if c.Bool("json") {
+		for _, problem := range problems {
+			c.note("%s: %s", r.Name, problem)
+		}
+		return
+	}
+	if c.Bool("quiet") && faults(r) == 0 {
+		return
+	}
+	alive, hasGuess := 0, false
+	names := map[string][]string{} // by problem
+	for _, s := range r.Servers {
+		if s.Problem != "" {
+			names[s.Problem] = append(names[s.Problem], s.Member.Name)
+		}
+		if s.Member.Status == nomad.StatusAlive {
+			alive++
+			hasGuess = hasGuess || s.Guessed && s.Responds == survey.Unknown && r.HasLeader != survey.Yes
+		}
+	}
+	problems = append(problems, lines(names, " ")...)
+	if hasGuess {
+		problems = append(problems, "if a guessed address is wrong, "+mendGuess)
+	}
+	source := "; "
+	if r.FailureTolerance == nil && !slices.ContainsFunc(r.Servers, func(s survey.RegionServer) bool { return s.Responds == survey.No }) {
+		source = "; gossip calls " // and nobody knows better
+	}
+	c.say(fmt.Sprintf("%s%s%d of %s alive", r, source, alive, plural(len(r.Servers), "server")), problems...)
+}
+
 // faults returns how much is wrong in a region.
 func faults(r *survey.Region) int {
 	n := len(r.Problems)
@@ -225,102 +211,4 @@ func faults(r *survey.Region) int {
 		}
 	}
 	return n
-}
-
-// look returns the region at -region, or all, as the agent that sees most servers alive reports them, with what is wrong with others.
-func (c *call) look(ctx context.Context) (regions []*survey.Region, err error) {
-	agent := c.agent(ctx)
-	regions, err = survey.Regions(ctx, agent, c.regions...)
-	lacksLeader := slices.ContainsFunc(regions, func(r *survey.Region) bool { return r.Leader == "" })
-	if lacksLeader && len(c.clients) > 1 { // A look takes seconds, and it may be the agent that has failed in that time.
-		if other := c.agent(ctx); other != agent {
-			agent = other
-			regions, err = survey.Regions(ctx, agent, c.regions...)
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range regions {
-		for i := range r.Servers {
-			s := &r.Servers[i]
-			at := c.address(s.Member)
-			if why := c.failed[at]; why != "" {
-				s.Problem = cmp.Or(s.Problem, "cannot be asked") + ": " + why
-				delete(c.failed, at)
-			} else if strings.HasPrefix(s.Problem, "did not respond") { // It may know why.
-				direct := route{name: s.Member.Name, address: at, role: nomad.RoleServer, region: r.Name, client: agent}
-				if direct.direct(ctx); direct.self != nil {
-					s.Problem += ", but responds at " + at + ": its RPC port may be wrong or closed"
-				} else if direct.why != nil && !errors.Is(direct.why, nomad.ErrInvalidResponse) {
-					s.Problem += ": " + brief(direct.why)
-				}
-			}
-		}
-	}
-	return regions, ctx.Err()
-}
-
-func watchChanges() *cli.Command {
-	return command("watch", 10*time.Second, nil, watchCluster,
-		everyFlag("check for changes at this `interval`", time.Second))
-}
-
-// watcher is an agent for watch.Members that looks at the leaders too.
-type watcher struct {
-	*call
-	before map[string]*survey.Region // by name, when they last changed
-}
-
-func watchCluster(ctx context.Context, c *call) error {
-	interval := cmp.Or(c.Duration("every"), time.Second) // status -watch has none
-	if interval < 100*time.Millisecond {
-		return fmt.Errorf("-every %v: want 100ms or more", interval)
-	}
-	defer c.act()()
-	c.out.endWithReader()
-	w := &watcher{call: c, before: map[string]*survey.Region{}}
-	synced := false // until then, members join that were there before
-	// All agents speak with one voice, so no change has to settle, and the lines are in the order of their times.
-	for event, err := range watch.Members(ctx, w, watch.Options{Interval: interval, Settle: -1}) {
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case err != nil:
-			return err
-		case c.Bool("json"):
-			c.json(event)
-		case event.Kind == watch.Synced:
-			synced = true
-		case synced || event.Kind != watch.Joined:
-			w.say(event.Time.Format(time.RFC3339) + " " + event.String())
-		}
-	}
-	return nil
-}
-
-// Members implements watch.MembersAgent. It reports another leader, none, and that more or fewer servers can fail, which is unknown for a
-// while after an election.
-func (w *watcher) Members(ctx context.Context) (*nomad.Members, error) {
-	regions, err := w.look(ctx)
-	if err != nil {
-		return nil, err
-	}
-	members := new(nomad.Members)
-	for _, r := range regions {
-		for _, s := range r.Servers {
-			members.Members = append(members.Members, s.Member)
-		}
-		before := w.before[r.Name]
-		if before != nil && (before.String() == r.String() || before.FailureTolerance != nil && r.Leader != "" && r.FailureTolerance == nil) {
-			continue
-		}
-		w.before[r.Name] = r
-		if w.Bool("json") {
-			w.json(map[string]any{"kind": "leader", "time": time.Now(), "region": r.Name, "leader": r.Leader, "failure_tolerance": r.FailureTolerance})
-		} else {
-			w.say(time.Now().Format(time.RFC3339) + " " + r.String())
-		}
-	}
-	return members, nil
 }

@@ -73,7 +73,8 @@ func TestCrashedLeader(t *testing.T) {
 		cluster.Agent("server-1").Inject(gone, nomadtest.On("/v1/status/leader", "/v1/operator/autopilot/health"))
 		got := run(t, cluster.Agent("server-1"), "status")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^global: NO LEADER; gossip calls 3 of 3 servers alive\n  no leader responds: .*connection refused$`)
+		matches(t, got.out, `^global: it is unknown who leads; gossip calls 3 of 3 servers alive\n  no leader responds: asked through server-1.global: .*connection refused$`,
+			`^  server-2.global, server-3.global cannot be asked at the guessed address .*\n  if a guessed address is wrong, .* -address, .* -port$`)
 		matches(t, run(t, cluster.Agent("server-1"), "status", "-json").out, `"leader":null`)
 	})
 }
@@ -99,16 +100,16 @@ func TestWait(t *testing.T) {
 		}, nomadtest.On("/v1/operator/autopilot/health", "/v1/acl/token/self"))
 		got := run(t, agent, "status")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive\n  server-3.global cannot vote yet$`,
+		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive\n  server-3.global has a new ID, and Raft still has its former one$`,
 			`^eu: server-4 leads, it is unknown how many more can fail safely; gossip calls 1 of 1 server alive\n  it does not know the ACL token: Permission denied$`)
 		got = run(t, agent, "status", "-wait", "30s")
-		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global cannot vote yet; region global has no server to spare\n" +
+		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global has a new ID, and Raft still has its former one; region global has no server to spare\n" +
 			"nomadops: stop no other server\n"}, got)
 		got = run(t, agent, "status", "-wait", "5m")
 		assert.Zero(t, got.code, got.log)
 		assert.GreaterOrEqual(t, time.Since(started), 74*time.Second)
 		got = run(t, agent, "status", "-wait", "1m", "-region", "eu")
-		assert.Equal(t, 1, got.code, "the only server of the only region")
+		assert.Equal(t, 2, got.code, "the only region refuses the token")
 	})
 }
 
@@ -240,7 +241,7 @@ func TestSilentServer(t *testing.T) {
 		args := []string{"status", "-address", addresses(cluster)}
 		got := runAs(t, "nomadops", args...)
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^  server-3.global did not respond to the leader, but responds at `+cluster.URL("server-3")+`: its RPC port may be wrong or closed$`)
+		matches(t, got.out, `^  server-3.global did not respond to the leader, but responds at `+cluster.URL("server-3")+`$`)
 		cluster.Agent("server-3").Inject(nomadtest.Reset())
 		matches(t, runAs(t, "nomadops", args...).out, `^  server-3.global did not respond to the leader: .*connection`)
 		matches(t, run(t, cluster.Agent("server-1"), args[0]).out, `^  server-3.global did not respond to the leader$`) // Another one responds at the address.

@@ -1,0 +1,86 @@
+package ops
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// TestWrongSettings names the flag or variable that cannot be used, and nothing of the library.
+func TestWrongSettings(t *testing.T) {
+	files := nomadtest.New(t, nomadtest.MutualTLS()).TLSFiles()
+	t.Setenv("NOMAD_ADDR", "http://127.0.0.1:1")
+	empty := filepath.Join(t.TempDir(), "empty")
+	require.NoError(t, os.WriteFile(empty, nil, 0o600))
+	for _, test := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"-ca-cert", empty + "x"}, `-ca-cert \(NOMAD_CACERT\): open \S+: `},
+		{[]string{"-ca-path", t.TempDir()}, `-ca-path \(NOMAD_CAPATH\): no file in `},
+		{[]string{"-client-cert", files.CertFile}, `-client-cert \(NOMAD_CLIENT_CERT\) and -client-key \(NOMAD_CLIENT_KEY\) require each other$`},
+		{[]string{"-client-cert", files.CertFile, "-client-key", empty}, `-client-key \(NOMAD_CLIENT_KEY\): \S+: want a PEM key, this is empty$`},
+		{[]string{"-client-cert", empty, "-client-key", files.KeyFile}, `-client-cert \(NOMAD_CLIENT_CERT\): \S+: want a PEM certificate`},
+		{[]string{"-token", "two words"}, `-token \(NOMAD_TOKEN\): want the secret ID of a token, this is several words$`},
+		{[]string{"-address", ","}, `-address: want an address`},
+		{[]string{"-address", "http://me:hunter2@127.0.0.1:1"}, `-address: the address has a user or password in it: put them into NOMAD_HTTP_AUTH$`},
+		{[]string{"-address", "ftp://127.0.0.1"}, `-address: "ftp://127.0.0.1": want http`},
+	} {
+		got := runAs(t, "nomadops", append([]string{"status"}, test.args...)...)
+		assert.Equal(t, 2, got.code)
+		matches(t, got.log, "^nomadops: "+test.want)
+	}
+}
+
+// TestFailedRequests has the errors of real requests, so that it fails if their meaning no longer reaches the user.
+func TestFailedRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.MutualTLS())
+		agent, files := cluster.Agent("server-1"), cluster.TLSFiles()
+		trusting := []string{"-ca-cert", files.CAFile}
+		all := slices.Concat(trusting, []string{"-client-cert", files.CertFile, "-client-key", files.KeyFile})
+		says := func(want string, args ...string) {
+			t.Helper()
+			got := run(t, agent, append([]string{"status"}, args...)...)
+			assert.Equal(t, 2, got.code)
+			matches(t, got.log, "^nomadops: "+agent.URL()+": "+want+"$")
+		}
+		says(`its certificate is signed by an unknown authority: set -ca-cert or NOMAD_CACERT`)
+		says(`it refuses the connection \(tls: certificate required\): check -client-cert and -client-key, .*`, trusting...)
+		says(`x509: certificate is valid for .*: set -tls-server-name or NOMAD_TLS_SERVER_NAME .*`, append(all, "-tls-server-name", "other")...)
+		assert.Zero(t, runAs(t, "nomadops", append([]string{"status", "-address", agent.URL() + ","}, all...)...).code, "a comma at the end")
+
+		page := agent.Inject(nomadtest.Status(401, "<html><title>401 Authorization Required</title></html>"))
+		says(`a proxy in front of the agent requires a user and password: set NOMAD_HTTP_AUTH=user:password`, all...)
+		t.Setenv("NOMAD_HTTP_AUTH", "me:wrong")
+		says(`a proxy in front of the agent refuses the user and password in NOMAD_HTTP_AUTH`, all...)
+		page.Remove()
+		page = agent.Inject(nomadtest.Status(502, "<html>oops</html>"))
+		says(`a web page with the status 502 Bad Gateway: a proxy or another program responds there`, all...)
+		page.Remove()
+
+		time.Sleep(11 * 365 * 24 * time.Hour)
+		says(`its certificate expired on 2010-01-01T\S+`, all...)
+		agent.Stop()
+		says(`connection refused`, all...)
+	})
+}
+
+// TestWrappedErrors keeps the words around the error of a request.
+func TestWrappedErrors(t *testing.T) {
+	agent := nomadtest.New(t).Agent("server-1")
+	agent.Inject(nomadtest.Status(500, "broken"))
+	_, err := agent.Client().Agent.Members(t.Context())
+	err = fmt.Errorf("region eu: %w: try again", err)
+	assert.Equal(t, "region eu: "+agent.URL()+": broken: try again", reason(err))
+	assert.Equal(t, "region eu: broken: try again", brief(err))
+}
