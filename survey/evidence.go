@@ -175,9 +175,10 @@ func (e evidence) namedServers(pool []nomad.Member) map[string]testimony {
 // wrong address. So it takes two of these to count a server as down.
 func (e evidence) lacksLeader(region string, q inquiry) bool {
 	members := slices.DeleteFunc(e.members(region), func(m nomad.Member) bool { return m.Status == nomad.StatusLeft })
+	hasResponded := func(m nomad.Member) bool { return e.direct[m.Name].is(m) || isResponse(e.direct[m.Name].err) }
 	knowNone := 0
 	for _, m := range members {
-		if t := e.direct[m.Name]; t.is(m) && t.knowsLeader == No {
+		if hasResponded(m) && e.direct[m.Name].knowsLeader == No {
 			knowNone++
 		}
 	}
@@ -191,7 +192,7 @@ func (e evidence) lacksLeader(region string, q inquiry) bool {
 		if knowNone > 0 {
 			isDown = isRefused(t.err) || !isAlive(m)
 		}
-		if isDown && !t.is(m) {
+		if isDown && !hasResponded(m) {
 			down++
 		}
 	}

@@ -114,3 +114,21 @@ func ExampleMayStop() {
 	// restart server-2
 	// restart server-1
 }
+
+// The agent that is asked is cut off, and knows no leader. The other servers do.
+func ExampleLook() {
+	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
+	defer cluster.Close()
+	cluster.Partition("server-3")
+
+	seen, err := survey.Look(context.Background(), []*nomad.Client{cluster.Client("server-3")},
+		survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) }))
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(seen)
+	fmt.Println(seen.MayStop())
+	// Output:
+	// global: server-1 leads, 0 more can fail safely
+	// server-3.global runs, but is cut off from the leader; region global has no server to spare
+}

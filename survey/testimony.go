@@ -58,7 +58,7 @@ func (t testimony) isAt(m nomad.Member) bool {
 
 // leads reports whether a server has responded that names itself as the leader.
 func (t testimony) leads() bool {
-	if t.knowsLeader != Yes {
+	if t.view == nil || t.knowsLeader != Yes {
 		return false
 	}
 	return slices.ContainsFunc(t.view.Members, func(m nomad.Member) bool { return m.IsLeader(t.leader) && t.is(m) })
@@ -76,9 +76,7 @@ func (s *settings) hear(ctx context.Context, client *nomad.Client, waitsForHealt
 		t.certificate, t.took = refusedCertificate(t.err), time.Since(started)
 		return t
 	}
-	if t.view != nil {
-		t.leader, t.knowsLeader = knownLeader(ctx, client)
-	}
+	t.leader, t.knowsLeader = knownLeader(ctx, client) // It needs no token, and a server without a leader may refuse a valid one.
 	t.certificate = certificateOf(ctx, client)
 	if s.self {
 		t.self, t.detailErr = client.Agent.Self(ctx)

@@ -153,6 +153,9 @@ func (c serverCase) failureOfGuess() string {
 	if c.said.err != nil {
 		why = briefly(c.said.err)
 	}
+	if c.responds() == No {
+		return "does not respond at the guessed address " + c.said.address + ": " + why
+	}
 	return "cannot be asked at the guessed address " + c.said.address + ": " + why
 }
 

@@ -40,11 +40,11 @@ tests:
           - exp_labels: {severity: warning, region: eu, server: server-3.eu}
             exp_annotations:
               summary: Nomad server server-3.eu is not alive in the gossip pool
-              description: If it does not return, remove it with force-leave.
+              description: It has failed or left. Start it, or remove it with nomad server force-leave -prune.
           - exp_labels: {severity: warning, region: us, server: server-1.us}
             exp_annotations:
               summary: Nomad server server-1.us is not alive in the gossip pool
-              description: If it does not return, remove it with force-leave.
+              description: It has failed or left. Start it, or remove it with nomad server force-leave -prune.
       - {alertname: NomadServerUnreachable, eval_time: 20m}
       - alertname: NomadServerUnhealthy
         eval_time: 10m
@@ -85,25 +85,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, region: old}
             exp_annotations:
-              summary: Nomad region old has 2 servers, which is fewer than bootstrap_expect says or than it had
-              description: Before Nomad 2.0 a server that fails has left within seconds. If it was removed on purpose, lower bootstrap_expect.
-  - name: One of four servers leaves, and bootstrap_expect names three.
+              summary: Nomad region old has 2 servers, which is fewer than bootstrap_expect says
+              description: Add a server. If the region was made smaller on purpose, lower bootstrap_expect on all its servers and restart them.
+  - name: One of four servers leaves after an hour, and is removed an hour later. bootstrap_expect names three.
     interval: 5m
     input_series:
-      - {series: 'nomad_region_expected_servers{region="grown"}', values: '3x480'}
-      - {series: 'nomad_server_alive{server="f",region="grown"}', values: '1x480'}
-      - {series: 'nomad_server_alive{server="g",region="grown"}', values: '1x480'}
-      - {series: 'nomad_server_alive{server="h",region="grown"}', values: '1x480'}
-      - {series: 'nomad_server_alive{server="i",region="grown"}', values: '1x240 stale'}
+      - {series: 'nomad_region_expected_servers{region="grown"}', values: '3x48'}
+      - {series: 'nomad_server_alive{server="f",region="grown"}', values: '1x48'}
+      - {series: 'nomad_server_alive{server="g",region="grown"}', values: '1x48'}
+      - {series: 'nomad_server_alive{server="h",region="grown"}', values: '1x48'}
+      - {series: 'nomad_server_alive{server="i",region="grown"}', values: '1x11 0x11 stale'}
     alert_rule_test:
-      - {alertname: NomadFewerServers, eval_time: 19h}
-      - alertname: NomadFewerServers # on the next day
-        eval_time: 38h
+      - alertname: NomadServerFailed
+        eval_time: 90m
         exp_alerts:
-          - exp_labels: {severity: warning, region: grown}
+          - exp_labels: {severity: warning, region: grown, server: i}
             exp_annotations:
-              summary: Nomad region grown has 3 servers, which is fewer than bootstrap_expect says or than it had
-              description: Before Nomad 2.0 a server that fails has left within seconds. If it was removed on purpose, lower bootstrap_expect.
+              summary: Nomad server i is not alive in the gossip pool
+              description: It has failed or left. Start it, or remove it with nomad server force-leave -prune.
+      - {alertname: NomadServerFailed, eval_time: 130m}
+      - {alertname: NomadFewerServers, eval_time: 3h}
   - name: Two clusters have a region global. One has a single server, and the other one three, with two exporters, one of which ends.
     interval: 1m
     input_series:

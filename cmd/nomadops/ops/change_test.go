@@ -182,7 +182,8 @@ func TestProfileOfHungServer(t *testing.T) {
 		cluster.Agent("server-1").Inject(nomadtest.Stall(), nomadtest.On("pprof/"))
 		started := time.Now()
 		got = runAs(t, "nomadops", args...)
-		assert.Equal(t, result{2, "", "nomadops: server-3: no response through " + cluster.URL("server-1") + " within 2s, and it does not respond at its own address\n"}, got)
+		assert.Equal(t, result{2, "", "nomadops: server-3: it does not respond at " + cluster.URL("server-3") + ", nor within 2s through " +
+			cluster.URL("server-1") + ": a longer -timeout gives it more time\n"}, got)
 		assert.Equal(t, 4*time.Second, time.Since(started), "exact in simulated time")
 	})
 }

@@ -23,8 +23,7 @@ func exporter() *cli.Command {
 
 func export(ctx context.Context, c *call) error {
 	log := slog.New(slog.NewTextHandler(c.log, nil))
-	e := &metricsPage{call: c, ctx: ctx, logger: log, running: map[time.Duration]*scrape{},
-		failures: map[string]float64{"members": 0, "server": 0, "stats": 0, "autopilot": 0, "nodes": 0}}
+	e := newMetricsPage(ctx, c, log)
 	if c.Bool("once") {
 		page, up := e.get(c.Duration("timeout")) // no page if it is interrupted
 		if c.out.Write(page); ctx.Err() != nil {
@@ -75,6 +74,11 @@ type metricsPage struct {
 	surveys  float64
 	failures map[string]float64 // number of them by part: members, server, stats, autopilot or nodes
 	failing  map[string]error   // by part and server, in the last survey
+}
+
+func newMetricsPage(ctx context.Context, c *call, log *slog.Logger) *metricsPage {
+	return &metricsPage{call: c, ctx: ctx, logger: log, running: map[time.Duration]*scrape{},
+		failures: map[string]float64{"members": 0, "server": 0, "stats": 0, "autopilot": 0, "nodes": 0}}
 }
 
 // scrape is a survey, and the page that it makes.

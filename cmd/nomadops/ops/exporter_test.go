@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
@@ -198,7 +199,7 @@ func TestAlerts(t *testing.T) {
 	if _, err := exec.LookPath("promtool"); err != nil || testing.Short() {
 		t.Skip("promtool is not installed, or the test is to be short")
 	}
-	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", "../alerts_test.yml").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", "../alerts_test.yml", "../alerts_slow_test.yml").CombinedOutput()
 	assert.NoError(t, err, string(out))
 }
 
@@ -219,4 +220,52 @@ func TestDashboardAndAlerts(t *testing.T) {
 			assert.NotEmpty(t, helpText(metric), "%s in %s", metric, name)
 		}
 	}
+}
+
+// TestMetricsOfFailures has the failures that metrics are for. None of them vanishes, and what is unknown has no value.
+func TestMetricsOfFailures(t *testing.T) {
+	const third = `{region="global",server="server-3.global"}`
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		scrape := func(args ...string) string {
+			return runAs(t, "nomadops", append([]string{"exporter", "-once", "-address", addresses(cluster)}, args...)...).out
+		}
+		hangs := cluster.Agent("server-3").Inject(nomadtest.Stall())
+		for _, limit := range []string{"9s", "500ms"} {
+			has(t, scrape("-timeout", limit), map[string]float64{`nomad_server_up` + third: 0, `nomad_region_leaders{region="global"}`: 1,
+				`nomad_region_nodes_down{region="global"}`: 0, `nomad_exporter_errors_total{part="autopilot"}`: 0})
+		}
+		has(t, scrape("-timeout", "500ms"), map[string]float64{`nomad_region_failure_tolerance{region="global"}`: 0})
+		hangs.Remove()
+
+		cluster.Agent("server-3").Leave()
+		has(t, scrape(), map[string]float64{`nomad_server_alive` + third: 0, `nomad_server_up` + third: 0, `nomad_exporter_errors_total{part="server"}`: 0})
+
+		for _, agent := range cluster.Agents()[:2] {
+			agent.Inject(nomadtest.Status(500, "rpc error: EOF"), nomadtest.On("/v1/status/leader", "/v1/operator/"))
+		}
+		has(t, scrape(), map[string]float64{`nomad_up`: 1, `nomad_region_expected_servers{region="global"}`: 3,
+			`nomad_region_leaders{region="global"}`: -1, `nomad_server_leader{region="global",server="server-1.global"}`: -1})
+	})
+}
+
+// TestScrapersWithOtherLimits has a scraper with little time come while a server hangs for one that has more.
+func TestScrapersWithOtherLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		c := &call{Command: exporter()}
+		for _, agent := range cluster.Agents() {
+			c.clients = append(c.clients, agent.Client())
+		}
+		e := newMetricsPage(t.Context(), c, slog.New(slog.DiscardHandler))
+		var patient sync.WaitGroup
+		patient.Go(func() { e.get(time.Minute) })
+		synctest.Wait()
+		started := time.Now()
+		_, up := e.get(time.Second)
+		assert.True(t, up)
+		assert.LessOrEqual(t, time.Since(started), time.Second, "in simulated time")
+		patient.Wait()
+	})
 }

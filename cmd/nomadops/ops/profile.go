@@ -52,7 +52,7 @@ func (c *call) profiled(ctx context.Context, servers, ids []string) (route, erro
 		return route{}, fmt.Errorf("want the name or ID of one agent, and not %q", name)
 	}
 	r := routes[0]
-	if err := r.hangs(ctx); err != nil {
+	if err := r.hangs(ctx, c.Duration("timeout")); err != nil {
 		return route{}, fmt.Errorf("%s: %w", name, err)
 	}
 	r.name = name

@@ -71,12 +71,13 @@ func (r *route) direct(ctx context.Context) {
 func (r *route) isForwarded() bool { return strings.HasPrefix(r.target.String(), "server") }
 
 // hangs returns an error if an agent responds neither at its own address nor through the agent that forwards requests to it. A request for
-// it would wait for its whole time, and then blame the one that forwards.
-func (r *route) hangs(ctx context.Context) error {
+// it would wait for its whole timeout, and then blame the one that forwards. A longer timeout is also for an agent that is slow.
+func (r *route) hangs(ctx context.Context, timeout time.Duration) error {
 	if r.why == nil || r.target == (nomad.Target{}) {
 		return nil
 	}
-	limited, cancel := context.WithTimeout(ctx, routeLimit)
+	limit := max(routeLimit, timeout/15)
+	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	profile, err := r.client.Agent.Profile(limited, nomad.ProfileOptions{Type: "threadcreate", Target: r.target}) // the smallest one
 	if err == nil {
@@ -85,7 +86,7 @@ func (r *route) hangs(ctx context.Context) error {
 	if !isTimeout(err) || ctx.Err() != nil {
 		return nil
 	}
-	return fmt.Errorf("no response through %s within %v, and %s", r.client.Address(), routeLimit, brief(r.why))
+	return fmt.Errorf("it does not respond at %s, nor within %v through %s: a longer -timeout gives it more time", r.address, limit, r.client.Address())
 }
 
 // isNamed reports whether one of the names at -server-id can mean a server.

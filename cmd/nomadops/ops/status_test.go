@@ -269,3 +269,61 @@ func TestNewAgent(t *testing.T) {
 		}
 	})
 }
+
+// TestWaitEndsWithoutAResult has what waiting cannot mend, and an agent that never responds.
+func TestWaitEndsWithoutAResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+		agent := cluster.Agent("server-1")
+		for _, test := range []struct {
+			token, region, want string
+			took                time.Duration
+		}{
+			{nomadtest.ManagementToken, "Global", `there is no region "Global", but global`, 0},
+			{nomadtest.NodeReadToken, "", `region global: the ACL token lacks operator:read: Permission denied`, 2 * time.Second},
+			{"", "", agent.URL() + `: Permission denied: it requires a valid ACL token with node:read`, 2 * time.Second},
+		} {
+			started := time.Now()
+			got := run(t, agent, "status", "-wait", "5m", "-token", test.token, "-region", test.region)
+			assert.Equal(t, result{2, "", "nomadops: " + test.want + "\n"}, got)
+			assert.Equal(t, test.took, time.Since(started), "exact in simulated time")
+		}
+		agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.For(1500*time.Millisecond))
+		assert.Zero(t, run(t, agent, "status", "-wait", "0", "-token", nomadtest.ManagementToken).code, "it has just started")
+
+		agent.Stop()
+		assert.Equal(t, 2, run(t, agent, "status", "-wait", "10s").code)
+		time.AfterFunc(time.Minute, agent.Start)
+		assert.Zero(t, run(t, agent, "status", "-wait", "5m", "-token", nomadtest.ManagementToken).code, "the agent is the one that restarts")
+	})
+}
+
+// TestNoneToSpare has two servers. That is a problem of status only if bootstrap_expect asks for more, and always a no of -wait.
+func TestNoneToSpare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(2)).Agent("server-1")
+		assert.Zero(t, run(t, agent, "status").code)
+		assert.Equal(t, result{1, "", "nomadops: not yet: region global has no server to spare\nnomadops: stop no other server\n"}, run(t, agent, "status", "-wait", "0"))
+		agent.SetTag("expect", "3")
+		got := run(t, agent, "status")
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `\Aglobal: server-1 leads, 0 more can fail safely; 2 of 2 servers alive\n  it has 2 of the 3 servers that bootstrap_expect asks for$`)
+	})
+}
+
+// TestWatchShortSilence has a follower miss the rounds of its leader for 6 s, which gossip does not notice.
+func TestWatchShortSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		got := follow(t, func() {
+			cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				answer := httptest.NewRecorder()
+				next(answer, r)
+				id := `,"ID":"` + cluster.Agent("server-3").ServerID()
+				io.WriteString(w, regexp.MustCompile(`"[^"]*"`+id).ReplaceAllString(answer.Body.String(), `"77ms"`+id))
+			}, nomadtest.On("/v1/operator/autopilot/health"), nomadtest.For(6*time.Second))
+		}, "nomadops", "watch", "-address", addresses(cluster))
+		matches(t, got.out, `0 more can fail safely\n\S+ server-3.global did not respond to the leader, but responds at \S+\n`+
+			`\S+ global: server-1 leads, 1 more can fail safely\n\S+ server-3.global is well again$`)
+	})
+}

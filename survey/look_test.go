@@ -1,0 +1,320 @@
+package survey_test
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"math/big"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
+)
+
+// lookAt looks at a cluster through some of its agents. All other servers are found at their addresses.
+func lookAt(t *testing.T, cluster *nomadtest.Cluster, agents string, opts ...survey.Option) *survey.Cluster {
+	t.Helper()
+	var clients []*nomad.Client
+	for name := range strings.FieldsSeq(agents) {
+		clients = append(clients, cluster.Client(name))
+	}
+	found := survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
+	seen, err := survey.Look(t.Context(), clients, append([]survey.Option{found}, opts...)...)
+	require.NoError(t, err)
+	return seen
+}
+
+// nowhere is for a look from which the servers cannot be reached at their addresses.
+var nowhere = survey.WithAddress(func(nomad.Member) string { return "http://127.0.0.1:1" })
+
+// listing has an agent list the members as change leaves them.
+func listing(agent *nomadtest.Agent, change func(members []nomad.Member) []nomad.Member) {
+	agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		response := httptest.NewRecorder()
+		next(response, r)
+		var members nomad.Members
+		if err := json.Unmarshal(response.Body.Bytes(), &members); err != nil {
+			panic(err)
+		}
+		members.Members = change(members.Members)
+		json.NewEncoder(w).Encode(members)
+	}, nomadtest.On("members"))
+}
+
+// allAlive is how a real server lists the others for a while after they have crashed, or after it was cut off.
+func allAlive(members []nomad.Member) []nomad.Member {
+	for i := range members {
+		members[i].Status = nomad.StatusAlive
+	}
+	return members
+}
+
+func TestLook(t *testing.T) {
+	const well = "global: server-1 leads, 1 more can fail safely"
+	const tight = "global: server-1 leads, 0 more can fail safely"
+	for name, test := range map[string]struct {
+		change  func(cluster *nomadtest.Cluster)
+		agents  string
+		opts    []survey.Option
+		first   string // what the region says
+		against string // a regular expression for the error of MayStop; empty for none
+	}{
+		"all is well":                   {agents: "server-2", first: well},
+		"through a client agent":        {agents: "client-1", first: well},
+		"only one agent can be reached": {agents: "server-2", opts: []survey.Option{nowhere}, first: well},
+		"the only given agent is cut off, and lists all as alive": {
+			change: func(c *nomadtest.Cluster) { listing(c.Agent("server-3"), allAlive); c.Partition("server-3") },
+			agents: "server-3", first: tight, against: "^server-3.global runs, but is cut off from the leader; region global has no server to spare$",
+		},
+		"the only given agent is cut off, and lists all as failed": {
+			change: func(c *nomadtest.Cluster) { c.Partition("server-3") },
+			agents: "server-3", first: tight, against: "^server-3.global runs, but is cut off from the leader;",
+		},
+		"only a server that is cut off can be reached": {
+			change: func(c *nomadtest.Cluster) {
+				listing(c.Agent("server-3"), allAlive)
+				c.Partition("server-3")
+				c.Agent("server-1").Inject(nomadtest.Stall())
+				c.Agent("server-2").Inject(nomadtest.Stall())
+			},
+			agents: "server-3", first: "global: it is unknown who leads",
+			against: "^region global: one of its servers knows no leader, but it may be cut off, .*; server-1.global cannot be asked at the guessed address .*: no response;",
+		},
+		"the quorum is lost, and gossip has not noticed": {
+			change: func(c *nomadtest.Cluster) {
+				listing(c.Agent("server-1"), allAlive)
+				c.Agent("server-2").Stop()
+				c.Agent("server-3").Stop()
+			},
+			agents: "server-1", first: "global: NO LEADER",
+			against: "^region global: no cluster leader; server-2.global does not respond at .*refused; server-3.global does not respond at .*refused$",
+		},
+		"the quorum is lost, and the last server refuses the token": {
+			change: func(c *nomadtest.Cluster) {
+				listing(c.Agent("server-4"), allAlive)
+				c.Agent("server-4").Inject(nomadtest.Status(500, "rpc error: failed to get conn: connection refused"), nomadtest.On("/v1/operator/", "/v1/status/"))
+				c.Agent("server-1").Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("members"))
+				c.Agent("server-2").Stop()
+				c.Agent("server-3").Stop()
+			},
+			agents: "server-4", first: "global: NO LEADER", against: "^region global: no cluster leader; ",
+		},
+		"a relay fails again and again": {
+			change: func(c *nomadtest.Cluster) {
+				c.Agent("server-4").Inject(nomadtest.Status(500, "rpc error: failed to get conn: connection refused"), nomadtest.On("/v1/operator/"), nomadtest.Times(5))
+			},
+			agents: "server-4", opts: []survey.Option{nowhere}, first: well,
+		},
+		"a relay always fails": {
+			change: func(c *nomadtest.Cluster) {
+				c.Agent("server-4").Inject(nomadtest.Status(500, "rpc error: failed to get conn: connection refused"), nomadtest.On("/v1/operator/"))
+			},
+			agents: "server-4", opts: []survey.Option{nowhere}, first: "global: it is unknown who leads",
+			against: "^region global: no leader responds: asked through server-4.eu: .*connection refused;",
+		},
+		"a server that has left hangs": {
+			change: func(c *nomadtest.Cluster) {
+				for _, agent := range c.Agents()[:2] {
+					listing(agent, func(members []nomad.Member) []nomad.Member {
+						members[slices.IndexFunc(members, func(m nomad.Member) bool { return m.Name == "server-3.global" })].Status = nomad.StatusLeft
+						return members
+					})
+				}
+				c.Agent("server-3").Inject(nomadtest.Stall())
+			},
+			agents: "server-1", first: tight, against: `^server-3.global left, and gives no response at \S+: restart it, or remove it`,
+		},
+		"only one server still lists one that has left": {
+			change: func(c *nomadtest.Cluster) {
+				c.Agent("server-3").Leave()
+				listing(c.Agent("server-1"), func(members []nomad.Member) []nomad.Member {
+					return slices.DeleteFunc(members, func(m nomad.Member) bool { return m.Name == "server-3.global" })
+				})
+			},
+			agents: "server-1", first: tight,
+			against: `^server-3.global left: start it, or remove it with nomad server force-leave -prune -address=\S+ server-3.global, because server-2.global still lists it;`,
+		},
+		"two servers where bootstrap_expect is 3": {
+			change: func(c *nomadtest.Cluster) {
+				c.Agent("server-3").Leave()
+				c.Client("server-1").Agent.ForceLeave(context.Background(), "server-3.global", nomad.RemoveFromMembers())
+			},
+			agents: "server-1", first: tight, against: "^region global: it has 2 of the 3 servers that bootstrap_expect asks for; region global has no server to spare$",
+		},
+		"a server runs in another region": {
+			change: func(c *nomadtest.Cluster) {
+				c.Agent("server-3").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+					response := httptest.NewRecorder()
+					next(response, r)
+					io.WriteString(w, strings.NewReplacer(`"server-3.global"`, `"server-3.gloabl"`, `"ServerRegion":"global"`, `"ServerRegion":"gloabl"`).Replace(response.Body.String()))
+				}, nomadtest.On("members"))
+			},
+			agents: "server-1", first: tight, against: "^server-3.global is replaced: server-3.gloabl runs at its address; ",
+		},
+		"a given agent is in another pool": {
+			change: func(c *nomadtest.Cluster) { c.AddServer("alone", nomadtest.Unjoined()) },
+			agents: "alone server-1", first: well, against: `^http://\S+: it responds for alone.global, which is in no gossip pool with the others$`,
+		},
+		"too little time for the leader": {
+			agents: "server-1", opts: []survey.Option{survey.WithPatience(400 * time.Millisecond)}, first: well,
+			against: "^server-2.global was not seen to keep up with the leader in time; ",
+		},
+		"too little time, and no other witness": {
+			agents: "server-1", opts: []survey.Option{survey.WithPatience(400 * time.Millisecond), nowhere},
+			first: "global: server-1 leads, it is unknown how many more can fail safely", against: "was not seen to keep up",
+		},
+		"the leader is not asked": {
+			agents: "server-2", opts: []survey.Option{survey.WithPatience(0)},
+			first: "global: server-1 leads, it is unknown how many more can fail safely", against: "^region global: it is unknown how many more servers can fail$",
+		},
+		"the leader crashes during the look": {
+			change: func(c *nomadtest.Cluster) { time.AfterFunc(100*time.Millisecond, c.Agent("server-1").Stop) },
+			agents: "server-1", first: "global: server-2 leads, 0 more can fail safely", against: "^server-1.global failed: .*refused; ",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Expect(3)), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.ClientAgents(1))
+				if test.change != nil {
+					test.change(cluster)
+				}
+				seen := lookAt(t, cluster, test.agents, append(test.opts, survey.WithRegions("global"))...)
+				assert.Equal(t, test.first, seen.String())
+				if test.against == "" {
+					assert.NoError(t, seen.MayStop())
+				} else if assert.Error(t, seen.MayStop()) {
+					assert.Regexp(t, test.against, seen.MayStop().Error())
+				}
+			})
+		})
+	}
+}
+
+// TestLookIsToldAtOnce has a client that would wait for the cluster.
+func TestLookIsToldAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.RealDelays())
+		client := cluster.Client("server-1", nomad.WithRetries(4))
+		_, err := client.Status.Leader(t.Context())
+		require.NoError(t, err)
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Stop()
+		started := time.Now()
+		seen, err := survey.Look(t.Context(), []*nomad.Client{client})
+		require.NoError(t, err)
+		assert.Equal(t, survey.No, seen.Regions[0].HasLeader)
+		cluster.Agent("server-1").Stop()
+		_, err = survey.Look(t.Context(), []*nomad.Client{client})
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.Less(t, time.Since(started), 200*time.Millisecond, "in simulated time")
+	})
+}
+
+// TestExpiredCertificate has a follower that responds to its leader over connections that are still open.
+func TestExpiredCertificate(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	require.NoError(t, err)
+	end := time.Date(2020, 1, 2, 0, 0, 0, 0, time.UTC)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: end.AddDate(-1, 0, 0), NotAfter: end}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	require.NoError(t, err)
+	expired := httptest.NewUnstartedServer(cluster.Agent("server-3"))
+	expired.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}
+	expired.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	expired.StartTLS()
+	defer expired.Close()
+	address := survey.WithAddress(func(m nomad.Member) string {
+		if m.Name == "server-3.global" {
+			return expired.URL
+		}
+		return cluster.URL(m.Name)
+	})
+	for _, connects := range []bool{false, true} {
+		client, err := nomad.NewClient(nomad.WithAddress(cluster.URL("server-1")), nomad.WithTLS(nomad.TLS{SkipVerify: connects}))
+		require.NoError(t, err)
+		seen, err := survey.Look(t.Context(), []*nomad.Client{client}, address, survey.WithHealth(), survey.WithTimeout(time.Hour), survey.WithPatience(time.Hour))
+		client.Close()
+		require.NoError(t, err)
+		assert.EqualError(t, seen.MayStop(), "server-3.global has a certificate that expired on 2020-01-02T00:00:00Z; region global has no server to spare")
+		assert.Equal(t, end, seen.Regions[0].Servers[2].CertificateEnd)
+	}
+}
+
+// TestLookWithEndedContext returns what is known so far, and no all-clear.
+func TestLookWithEndedContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		seen, err := survey.Look(ctx, []*nomad.Client{cluster.Client("server-2")})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.Equal(t, "server-1.global", seen.Regions[0].Leader)
+		assert.Error(t, seen.MayStop())
+	})
+}
+
+func TestLookArguments(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Unjoined(), nomadtest.Expect(3)))
+	clients := []*nomad.Client{cluster.Client("server-1")}
+	for _, agents := range [][]*nomad.Client{nil, {nil}} {
+		_, err := survey.Look(t.Context(), agents)
+		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+	}
+	for _, opt := range []survey.Option{{}, survey.WithPatience(-1), survey.WithProgress(func(int, int, survey.Server) {})} {
+		_, err := survey.Look(t.Context(), clients, opt)
+		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+	}
+	_, err := survey.Run(t.Context(), clients[0], survey.WithRegions("global"))
+	assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+
+	_, err = survey.Look(t.Context(), clients, survey.WithRegions("mars"))
+	assert.ErrorIs(t, err, nomad.ErrNotFound)
+	assert.NotErrorIs(t, err, nomad.ErrUnavailable)
+	_, err = survey.Look(t.Context(), []*nomad.Client{cluster.Client("server-2")}, survey.WithRegions("mars"))
+	assert.ErrorIs(t, err, nomad.ErrUnavailable, "it has not joined yet")
+
+	assert.Error(t, survey.Cluster{}.MayStop())
+	assert.Nil(t, survey.Cluster{}.Agent(""))
+}
+
+// FuzzLook has an agent send any list of members and any report of a leader.
+func FuzzLook(f *testing.F) {
+	f.Add(`{"Members":[]}`, `{}`)
+	f.Add(`{"ServerName":"a","ServerRegion":"r","Members":[{"Name":"a.r","Status":"alive","Tags":{"region":"r","id":"1"}},{"Name":"a.r"},{"Name":"b"}]}`,
+		`{"FailureTolerance":5,"Servers":[{"ID":"1","Leader":true,"Voter":true,"Healthy":true},{"ID":"1","LastContact":"x"},{"Leader":true}]}`)
+	f.Add(`{"ServerName":"a","ServerRegion":"r","Members":[{"Name":"b.s","Status":"left","Tags":{"region":"s"}}]}`, `{"FailureTolerance":-1,"Servers":[{}]}`)
+	f.Fuzz(func(t *testing.T, members, report string) {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			agent.Inject(nomadtest.Status(200, members), nomadtest.On("members"))
+			agent.Inject(nomadtest.Status(200, report), nomadtest.On("/v1/operator/"))
+			seen, err := survey.Look(t.Context(), []*nomad.Client{agent.Client()}, nowhere)
+			if err != nil {
+				return
+			}
+			assert.NotNil(t, seen.Agent(""))
+			_, err = json.Marshal(seen)
+			assert.NoError(t, err)
+			if seen.MayStop() == nil {
+				assert.Equal(t, survey.Yes, seen.Regions[0].HasLeader)
+			}
+		})
+	})
+}
