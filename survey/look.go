@@ -21,7 +21,7 @@ import (
 // problem as long as it responds to its leader. A given agent that does not respond is one.
 //
 // It takes 2 to 4 s if all is well, and otherwise up to the time of WithPatience. No request waits for an election. As soon as one agent has
-// responded, each other one has a fifth of the time of WithTimeout, but at least 200 ms and at most 2 s.
+// responded, each other one has a fifth of the time of WithTimeout, but at least 100 ms and at most 2 s.
 //
 // It fails without a Cluster if none of the agents responds, with the error of the first one, and with ErrNotFound if the pool does not have
 // a region of WithRegions. That is also an ErrUnavailable while none of the agents knows a leader: they may not have joined the others yet.
@@ -49,7 +49,7 @@ func Look(ctx context.Context, agents []*nomad.Client, opts ...Option) (*Cluster
 
 // grace returns how long an agent is waited for when there are other witnesses.
 func (s *settings) grace() time.Duration {
-	return min(max(s.timeout/5, 200*time.Millisecond), 2*time.Second)
+	return min(max(s.timeout/5, 100*time.Millisecond), 2*time.Second)
 }
 
 // hearAll asks the named agents at the same time. It fails if none of them has a view.
