@@ -16,7 +16,7 @@ func judge(e evidence, regions []string) *Cluster {
 	c := &Cluster{Report: &Report{Members: e.pool()}, evidence: &e}
 	var all views
 	for _, name := range regions {
-		region := judgeRegion(e, name)
+		region := judgeRegion(e, c.Report.Members, name)
 		c.Regions = append(c.Regions, &region)
 		for _, m := range e.members(name) {
 			t := e.direct[m.Name]
@@ -85,7 +85,7 @@ func problemsOfNamed(e evidence, pool []nomad.Member) (problems []error) {
 }
 
 // judgeRegion returns what the evidence shows of a region.
-func judgeRegion(e evidence, name string) Region {
+func judgeRegion(e evidence, pool []nomad.Member, name string) Region {
 	q, members := e.inquiries[name], e.members(name)
 	region := Region{Name: name, Leader: leaderIn(e, members, q)}
 	switch {
@@ -98,7 +98,7 @@ func judgeRegion(e evidence, name string) Region {
 	var cases []serverCase
 	for _, m := range members {
 		report, inRaft := q.reports.latest().server(m.ID())
-		c := serverCase{evidence: e, member: m, said: e.direct[m.Name], reports: q.reports, report: report, inRaft: inRaft,
+		c := serverCase{evidence: e, pool: pool, member: m, said: e.direct[m.Name], reports: q.reports, report: report, inRaft: inRaft,
 			standing: standings[m.ID()], hasLeader: region.HasLeader}
 		cases = append(cases, c)
 		region.Servers = append(region.Servers, c.verdict())

@@ -10,7 +10,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -174,15 +173,4 @@ func refusedCertificate(err error) *x509.Certificate {
 		return unverified.UnverifiedCertificates[0]
 	}
 	return nil
-}
-
-// isTimeout reports whether a request has ended because its time was over.
-func isTimeout(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
-}
-
-// isRefused reports whether a machine has responded that nothing listens at the address.
-func isRefused(err error) bool {
-	const onWindows = syscall.Errno(10061) // WSAECONNREFUSED
-	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, onWindows)
 }

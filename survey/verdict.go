@@ -1,14 +1,9 @@
 package survey
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -18,6 +13,7 @@ import (
 // serverCase is the evidence about one server. Its methods change nothing.
 type serverCase struct {
 	evidence  evidence
+	pool      []nomad.Member // of all regions
 	member    nomad.Member
 	said      testimony // from its address; the zero value if it was not asked
 	hasLeader Answer    // of its region
@@ -38,7 +34,7 @@ func (c serverCase) verdict() RegionServer {
 	}
 	if c.said.address != "" {
 		s.Address, s.Guessed = c.said.address, !c.said.isNamed
-		s.Err = whyNotHeard(c.member, c.said, c.evidence.pool())
+		s.Err = whyNotHeard(c.member, c.said, c.pool)
 	}
 	if certificate := c.said.certificate; certificate != nil && !c.isAnother() {
 		s.CertificateStart, s.CertificateEnd = certificate.NotBefore, certificate.NotAfter
@@ -200,40 +196,3 @@ func (c serverCase) raftProblem() string {
 	}
 	return ""
 }
-
-// briefly returns why a request has failed, without the request: the same problem of several servers has the same text.
-func briefly(err error) string {
-	var (
-		response   *nomad.APIError
-		unverified *tls.CertificateVerificationError
-		system     *os.SyscallError
-		network    *net.OpError
-	)
-	switch {
-	case errors.As(err, &response) && response.StatusCode == http.StatusUnauthorized:
-		return http.StatusText(response.StatusCode)
-	case errors.As(err, &response):
-		request := fmt.Sprintf("nomad: %s %s%s: %d ", response.Method, response.Address, response.Path, response.StatusCode)
-		return strings.TrimPrefix(show.Error(response), request)
-	case isTimeout(err):
-		return "no response"
-	case errors.As(err, &unverified):
-		return show.Error(unverified.Err)
-	case errors.Is(err, http.ErrSchemeMismatch):
-		return http.ErrSchemeMismatch.Error()
-	case errors.As(err, &system):
-		return show.Error(system.Err)
-	case errors.As(err, &network):
-		return show.Error(network.Err)
-	}
-	return strings.TrimPrefix(show.Error(err), "nomad: ")
-}
-
-// explained is an error with a text of its own.
-type explained struct {
-	text string
-	err  error
-}
-
-func (e explained) Error() string { return e.text }
-func (e explained) Unwrap() error { return e.err }
