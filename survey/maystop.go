@@ -37,7 +37,7 @@ func MayStop(ctx context.Context, client *nomad.Client, region string) error {
 //
 // It takes and requires what MayStop does. Without operator:read, only the leader and what gossip knows is in a Region.
 func Regions(ctx context.Context, client *nomad.Client, names ...string) ([]*Region, error) {
-	members, err := client.Agent.Members(ctx)
+	members, err := client.Agent.Members(nomad.FailFast(ctx))
 	if err != nil {
 		return nil, err
 	}

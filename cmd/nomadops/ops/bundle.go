@@ -19,7 +19,7 @@ func bundle() *cli.Command {
 	return command("bundle", nomad.DefaultTimeout, nil, writeBundle,
 		stringFlag("o", "the new `file` to write, or - for standard output\n(default nomad-debug-<time>.tar.gz)", ""),
 		listFlag(serverNames, "the `names` of servers, or leader, all or none", "all"),
-		listFlag(nodeNames, "the `IDs` of client nodes, or their beginnings, or all"),
+		listFlag(nodeNames, "the names or `IDs` of client nodes, the beginnings of IDs, or all"),
 		boolFlag("direct", "deprecated: each agent is asked itself if it responds"),
 		sinceFlag("include stored logs up to this `age`, or since a time such as 14:30;\n0 for none", "1h"),
 		durationFlag("duration", "record logs for this `time`; 0 for no logs", 10*time.Second, 0),
@@ -36,11 +36,19 @@ func writeBundle(ctx context.Context, c *call) error {
 		file = "-"
 	}
 	limit := int64(c.Int("max-size")) << 20
-	agent, err := c.agent(ctx).With(nomad.WithMaxResponseSize(limit))
+	for i, client := range c.clients {
+		larger, err := client.With(nomad.WithMaxResponseSize(limit))
+		if err != nil {
+			return err
+		}
+		c.clients[i] = larger
+	}
+	seen, err := c.lookFor(ctx, c.StringSlice("server-id"))
 	if err != nil {
 		return err
 	}
-	b := &collection{call: c, agent: agent, name: name}
+	agent := c.agentFor(seen, "")
+	b := &collection{call: c, seen: seen, agent: agent, name: name}
 	b.since, _ = startOf(c.String("since"))
 	m := &manifest{File: filepath.Base(file), Version: c.Root().Version, Created: time.Now().UTC(), Address: agent.Address(), Direct: true,
 		Since: b.since.UTC(), Duration: c.Duration("duration").String(), Level: c.String("log-level"), Problems: map[string][]string{},

@@ -13,15 +13,16 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // collection gets the parts of an archive and writes them.
 type collection struct {
 	*call
+	seen   *survey.Cluster
 	agent  *nomad.Client
 	name   string // of the folder in the archive
 	redact redactor
-	self   *nomad.Self  // of the agent; nil if it refuses that
 	since  time.Time    // of the stored logs; zero for none
 	left   atomic.Int64 // bytes of -max-size
 
@@ -37,18 +38,32 @@ func (b *collection) collect(ctx context.Context, m *manifest) error {
 	if b.demo != nil && len(ids) == 0 {
 		ids = []string{"all"}
 	}
-	members, routes, err := b.routes(ctx, b.agent, names, ids)
-	if err != nil && (members == nil || !slices.Contains(ids, "all")) { // Otherwise nodes.json of the region is missing, and says why.
+	servers, err := b.servers(ctx, b.seen, names)
+	if err != nil {
 		return err
 	}
-	b.knowsToken = map[string]func() bool{}
-	for _, region := range regionsOf(members.Members) {
-		b.knowsToken[region] = sync.OnceValue(func() bool { return b.isTokenKnown(ctx, region) })
+	nodes, err := b.nodes(ctx, b.seen, ids)
+	if err != nil && (!errors.Is(err, errNotListed) || !slices.Contains(ids, "all")) { // Otherwise nodes.json of the region is missing, and says why.
+		return err
 	}
-	m.Agents = []*bundleAgent{b.cluster(ctx, members.Members)}
-	for _, r := range routes {
+	routes := append(servers, nodes...)
+	b.knowsToken = map[string]func() bool{}
+	for _, r := range b.seen.Regions {
+		b.knowsToken[r.Name] = sync.OnceValue(func() bool { return b.isTokenKnown(ctx, r.Name) })
+	}
+	hangs := make([]error, len(routes))
+	var checking sync.WaitGroup
+	checking.Go(func() { each(len(routes), func(i int) { hangs[i] = routes[i].hangs(ctx, b.Duration("timeout")) }) })
+	m.Agents = []*bundleAgent{b.cluster(ctx)}
+	checking.Wait()
+	for i, r := range routes {
 		folder := path.Join(string(r.role), fileName(r.name))
 		a := &bundleAgent{Name: r.name, Status: r.status, Address: r.client.Address(), Folder: folder, Parts: inRegion(r.region, b.parts(r)), unreachable: r.why}
+		if hangs[i] != nil { // Each request for it would wait for the whole of -timeout.
+			for _, p := range a.Parts {
+				p.get = func(context.Context, *part) error { return hangs[i] }
+			}
+		}
 		m.Agents, m.Direct = append(m.Agents, a), m.Direct && r.why == nil
 	}
 	for _, a := range m.Agents {
@@ -94,8 +109,7 @@ func (b *collection) isTokenKnown(ctx context.Context, region string) bool {
 	if b.String("token") == "" {
 		return true
 	}
-	client, _ := b.agent.With(nomad.WithRegion(region))
-	_, err := client.Do(ctx, &nomad.Request{Path: "/v1/acl/token/self"}, nil)
+	_, err := b.agentFor(b.seen, region).Do(ctx, &nomad.Request{Path: "/v1/acl/token/self"}, nil)
 	return !isForbidden(err)
 }
 

@@ -12,22 +12,21 @@ import (
 )
 
 // cluster has what the agent reports about itself, the cluster and its regions. It also learns the gossip keys, to redact them.
-func (b *collection) cluster(ctx context.Context, members []nomad.Member) *bundleAgent {
+func (b *collection) cluster(ctx context.Context) *bundleAgent {
 	agent := b.agent.Agent
 	self, _ := agent.Self(ctx)
 	keys, keysErr := agent.ListKeys(ctx)
 	if keysErr != nil {
 		keysErr = fmt.Errorf("gossip keys: %w", keysErr)
 	}
-	b.self, b.redact = self, newRedactor(b.String("token"), keys)
+	b.redact = newRedactor(b.String("token"), keys)
 	keyring := document("keyring.json", func(context.Context) (*nomad.Keyring, error) { return keys, keysErr })
 	if self != nil && self.Stats["serf"]["encrypted"] == "false" {
 		keyring.Skipped = "gossip is not encrypted"
 	}
 	parts := append(own(b.agent), document("members.json", agent.Members), document("leader.json", b.agent.Status.Leader), keyring)
-	for _, region := range regionsOf(members) {
-		client, _ := b.agent.With(nomad.WithRegion(region))
-		parts = append(parts, inRegion(region, regionParts(client, "../region/"+fileName(region)+"/"))...)
+	for _, r := range b.seen.Regions {
+		parts = append(parts, inRegion(r.Name, regionParts(b.agentFor(b.seen, r.Name), "../region/"+fileName(r.Name)+"/"))...)
 	}
 	return &bundleAgent{Name: "cluster", Folder: "cluster", Parts: parts}
 }
@@ -95,8 +94,8 @@ func (b *collection) parts(r route) []*part {
 	}
 	parts = append(parts, document("agent-host.json", func(ctx context.Context) (*nomad.Host, error) {
 		host, err := r.client.Agent.Host(ctx, r.target)
-		if r.why != nil && errors.Is(err, nomad.ErrPermissionDenied) && b.self != nil && !b.self.Config.ACL.Enabled && !b.self.Config.EnableDebug {
-			err = fmt.Errorf("%s has no enable_debug, which host data needs there too", b.agent.Address()) // and not the target
+		if r.why != nil && errors.Is(err, nomad.ErrPermissionDenied) && lacksDebug(ctx, r.client) {
+			err = fmt.Errorf("%s has no enable_debug, which host data needs there too", r.client.Address()) // and not the target
 		}
 		return host, err
 	}))
@@ -108,6 +107,12 @@ func (b *collection) parts(r route) []*part {
 		return parts
 	}
 	return append(parts, b.storedLog(r))
+}
+
+// lacksDebug reports whether an agent says that it has neither ACLs nor enable_debug.
+func lacksDebug(ctx context.Context, client *nomad.Client) bool {
+	self, err := client.Agent.Self(ctx)
+	return err == nil && !self.Config.ACL.Enabled && !self.Config.EnableDebug
 }
 
 // liveLog records the new entries of an agent for the time of -duration.

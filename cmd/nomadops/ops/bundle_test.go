@@ -345,3 +345,23 @@ func TestDevStdout(t *testing.T) {
 		assert.True(t, json.Valid([]byte(run(t, agent, "diff", "-write", "/dev/stdout").out)))
 	})
 }
+
+// TestBundleOfAHungServer has a server that responds neither itself nor through another one. Its parts do not wait for -timeout.
+func TestBundleOfAHungServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.FormValue("server_id") == "server-3.global" {
+				nomadtest.Stall()(w, r, next)
+				return
+			}
+			next(w, r)
+		})
+		started := time.Now()
+		got := runAs(t, "nomadops", "bundle", "-duration", "0", "-pprof-duration", "0", "-o", filepath.Join(t.TempDir(), "x"), "-address", addresses(cluster))
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `from 3 agents\n  server-3.global: it does not respond at \S+, nor within 2s through .*\n\z`)
+		assert.Equal(t, 4*time.Second, time.Since(started), "exact in simulated time")
+	})
+}

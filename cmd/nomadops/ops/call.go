@@ -66,12 +66,6 @@ type call struct {
 	clients  []*nomad.Client
 	all      []string // their addresses
 	demo     *nomadtest.Cluster
-
-	// These are what the agents at -address said when they were last asked: see agent.
-	pool   []nomad.Member
-	failed map[string]string   // why agents refused the request or did not respond, by address
-	known  map[string]string   // addresses of servers by name
-	silent map[string][]string // addresses without a known server by IP address
 }
 
 // Duration returns the value of a flag.

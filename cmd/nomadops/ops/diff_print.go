@@ -39,7 +39,8 @@ func (c *call) printDiff(report *survey.Report, problems []string, drifts []agen
 }
 
 // showDiff prints what is wrong, and then the tables.
-func (c *call) showDiff(report *survey.Report, problems []string, missing int, drifts []agentconfig.Drift) {
+func (c *call) showDiff(cluster *survey.Cluster, problems []string, missing int, drifts []agentconfig.Drift) {
+	report := cluster.Report
 	for _, problem := range problems {
 		c.say(problem)
 	}
@@ -50,8 +51,8 @@ func (c *call) showDiff(report *survey.Report, problems []string, missing int, d
 	if len(drifts) == 1 {
 		differ += "s"
 	}
-	if n := len(report.Servers); c.String("only") != "views" {
-		fmt.Fprintf(c.out, "%d of %s compared, %s\n", n-missing, plural(n, "server"), differ)
+	if c.String("only") != "views" { // The report lacks the servers that have left and do not respond.
+		fmt.Fprintf(c.out, "%d of %s compared, %s\n", len(report.Servers)-missing, plural(len(serversOf(cluster)), "server"), differ)
 	}
 	if len(drifts) > 0 {
 		fmt.Fprintln(c.out)

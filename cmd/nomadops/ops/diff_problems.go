@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/nomad-go/nomad"
@@ -10,7 +11,8 @@ import (
 )
 
 // problemsOf returns what is wrong, each problem once with the servers that have it.
-func (c *call) problemsOf(report *survey.Report, regions []*survey.Region) []string {
+func problemsOf(cluster *survey.Cluster) []string {
+	report := cluster.Report
 	seen := map[string][]string{} // by server: the members that it sees differently from most others
 	for _, d := range report.Disagreements {
 		for _, view := range d.Views[1:] {
@@ -19,52 +21,58 @@ func (c *call) problemsOf(report *survey.Report, regions []*survey.Region) []str
 			}
 		}
 	}
-	servers := map[string][]string{} // by problem
-	inRaft := map[string]string{}    // what the leader finds wrong, by server
-	for _, r := range regions {
-		for _, s := range r.Servers {
-			if inRaft[s.Member.Name] = s.Problem; s.Member.Status == nomad.StatusLeft {
-				servers[s.Problem] = append(servers[s.Problem], s.Member.Name)
-			}
-		}
+	said := responsesOf(report)
+	names := map[string][]string{} // by problem
+	for _, r := range cluster.Regions {
+		// Who compares servers need not have operator:read. But if they refuse too, the leader's refusal says whether the token is known.
+		isRefused := slices.ContainsFunc(r.Servers, func(s survey.RegionServer) bool { return errors.Is(s.Err, nomad.ErrPermissionDenied) })
 		for _, err := range r.Problems {
-			if !errors.Is(err, nomad.ErrPermissionDenied) { // Who compares servers need not have operator:read.
-				servers[brief(err)] = append(servers[brief(err)], "region "+r.Name)
+			if isRefused || !errors.Is(err, nomad.ErrPermissionDenied) {
+				names[brief(err)] = append(names[brief(err)], "region "+r.Name)
+			}
+		}
+		for _, s := range r.Servers {
+			name := s.Member.Name
+			problem := problemOf(s, said[name], seen[name], len(report.Members))
+			names[problem] = append(names[problem], name)
+			notCompared := "its configuration is not compared: " + errNotInBaseline.Error()
+			if errors.Is(said[name].Err, errNotInBaseline) && problem != notCompared { // Nothing else that is wrong explains this.
+				names[notCompared] = append(names[notCompared], name)
 			}
 		}
 	}
-	for _, s := range report.Servers {
-		delete(c.failed, s.Address)
-		problem := inRaft[s.Member.Name]
-		switch views := seen[s.Member.Name]; {
-		case len(views) > len(report.Members)/2:
-			problem = "isolated from the others"
-		case views != nil:
-			problem = "sees the cluster differently: " + strings.Join(views, ", ")
-		case errors.Is(s.Err, nomad.ErrInvalidResponse) && s.Member.Status == nomad.StatusFailed:
-			problem = "failed"
-		case errors.Is(s.Err, nomad.ErrInvalidResponse):
-			problem = "cannot be asked, because another agent responds there: name the addresses of all servers with -address"
-		case !s.Reachable():
-			problem = "does not respond: " + brief(s.Err)
-		case errors.Is(s.Err, errNotInBaseline) && s.Health != nil && !s.Healthy():
-			problem = s.Health.String()
-		case errors.Is(s.Err, errNotInBaseline), s.Err != nil && s.Health != nil && s.Sees > 0:
-			problem = "its configuration is not compared: " + brief(s.Err)
-		case s.Err != nil:
-			problem = brief(s.Err)
-		case !s.Healthy():
-			problem = s.Health.String()
-		}
-		servers[problem] = append(servers[problem], s.Member.Name)
-		if notCompared := "its configuration is not compared: " + errNotInBaseline.Error(); errors.Is(s.Err, errNotInBaseline) && problem != notCompared {
-			servers[notCompared] = append(servers[notCompared], s.Member.Name) // Nothing else that is wrong explains this.
-		}
+	delete(names, "")
+	list := lines(names, ": ")
+	for _, problem := range cluster.Problems {
+		list = append(list, brief(problem))
 	}
-	delete(servers, "")
-	list := append(lines(servers, ": "), c.failures()...)
 	for _, region := range report.LeaderDisagreements() {
 		list = append(list, "the servers of region "+region+" name different leaders")
 	}
 	return list
+}
+
+// problemOf returns what is wrong with a server, or an empty string. said has its own responses, and views the members of the pool that
+// it sees differently from most others.
+func problemOf(s survey.RegionServer, said survey.Server, views []string, members int) string {
+	isAlive := s.Member.Status == nomad.StatusAlive
+	switch {
+	case len(views) > members/2:
+		return "isolated from the others"
+	case s.Err == nil && s.Problem != "", s.Member.Status == nomad.StatusLeft:
+		return s.Problem
+	case views != nil:
+		return "sees the cluster differently: " + strings.Join(views, ", ")
+	case errors.Is(s.Err, nomad.ErrInvalidResponse) && !isAlive:
+		return s.Problem
+	case s.Err != nil:
+		return whyNotAsked(s)
+	case said.Health != nil && !said.Healthy():
+		return said.Health.String()
+	case errors.Is(said.Err, errNotInBaseline), said.Err != nil && said.Health != nil:
+		return "its configuration is not compared: " + brief(said.Err)
+	case said.Err != nil:
+		return brief(said.Err)
+	}
+	return ""
 }

@@ -31,7 +31,7 @@ func TestAddresses(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(2), nomadtest.ClientAgents(1))
 	got := run(t, cluster.Agent("server-1"), "diff")
 	assert.Equal(t, 1, got.code)
-	matches(t, got.out, `^server-2.global: cannot be asked, because another agent responds there: name the addresses of all servers with -address$`)
+	matches(t, got.out, `^server-2.global: cannot be asked, because another agent responds at its guessed address: name the addresses of all servers with -address, or their port with -port$`)
 	got = runAs(t, "nomadops", "diff", "-address", cluster.URL("client-1")+","+cluster.URL("server-2")+","+cluster.URL("server-1"))
 	assert.Zero(t, got.code, got.out)
 	matches(t, got.out, `^the same view of the cluster from 2 servers\n2 of 2 servers compared, 0 settings differ$`)
@@ -54,7 +54,7 @@ func TestFewerServers(t *testing.T) {
 		cluster.Agent("server-4").Leave()
 		got := runAs(t, "nomadops", "diff", "-address", addresses(cluster))
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^server-4.global: left: start it, or remove it`, `^http://\S+: .*connection refused$`)
+		matches(t, got.out, `^server-4.global: left: start it, or remove it`, `^3 of 4 servers compared`)
 		assert.NotContains(t, got.out, "the same view")
 
 		other := nomadtest.New(t, nomadtest.ACLs()).Agent("server-1")
@@ -222,5 +222,20 @@ func TestNewServerThatIsCutOff(t *testing.T) {
 		cluster.Partition("server-3")
 		got := runAs(t, "nomadops", "diff", "-baseline", path, "-address", addresses(cluster))
 		matches(t, got.out, "^server-3.global: isolated", "^server-3.global: its configuration is not compared: the baseline does not have it$")
+	})
+}
+
+// TestDiffHearsAllWitnesses has the first agent cut off, an agent in no pool with the others, and a proxy as the only way to a server.
+func TestDiffHearsAllWitnesses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		got := run(t, cluster.Agent("server-1"), "diff", "-port", "1")
+		matches(t, got.out, `\Aserver-2.global, server-3.global: cannot be asked at its guessed address: .*refused: name .* -address, or their port with -port\n1 of 3 servers compared`)
+
+		alone := cluster.AddServer("alone", nomadtest.Unjoined())
+		cluster.Partition("server-1")
+		got = runAs(t, "nomadops", "diff", "-only", "views", "-address", addresses(cluster))
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `\Aserver-1.global: isolated from the others\n`+alone.URL()+`: it responds for alone.global, which is in no gossip pool with the others\n\n`)
 	})
 }

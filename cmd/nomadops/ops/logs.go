@@ -31,7 +31,7 @@ func logs() *cli.Command {
 		boolFlag("self", "follow only the agent itself"),
 		listFlag("agent", "follow the agent at this `address`; can be repeated"),
 		listFlag(serverNames, "follow the server of this `name`, or leader; can be repeated"),
-		listFlag(nodeNames, "follow the client agent with this node `ID`, or its beginning; can be\nrepeated"),
+		listFlag(nodeNames, "follow the client agent with this name or node `ID`, or the beginning of an\nID; can be repeated"),
 		stringFlag("color", "`when` to use colors: auto, which is on a terminal without NO_COLOR, always\nor never", "auto", "auto", "always", "never"))
 }
 
@@ -82,45 +82,71 @@ func printLogs(ctx context.Context, c *call) error {
 }
 
 // logRoutes returns the routes to the agents whose logs are wanted.
-func (c *call) logRoutes(ctx context.Context) (routes []route, err error) {
-	agent, addresses, targets, nodes := c.clients[0], c.StringSlice("agent"), c.StringSlice("server-id"), c.StringSlice("node-id")
-	if len(addresses) == 0 || len(targets)+len(nodes) > 0 { // The agents at -agent alone need no other one.
-		agent = c.agent(ctx)
+func (c *call) logRoutes(ctx context.Context) ([]route, error) {
+	addresses, targets, nodes := c.StringSlice("agent"), c.StringSlice("server-id"), c.StringSlice("node-id")
+	switch {
+	case len(addresses)+len(targets)+len(nodes) > 0:
+	case c.Bool("self") && c.demo == nil:
+		agent := c.bestAgent(ctx)
+		return routesAt(ctx, agent, []string{agent.Address()})
+	default:
+		targets = []string{"all"}
 	}
-	all := nomad.WithAddresses(append([]string{agent.Address()}, c.all...)...) // The agent that forwards the log of another can stop.
-	if more, err := agent.With(all, nomad.WithLogger(slog.New(slog.DiscardHandler))); err == nil && len(c.all) > 1 {
-		agent = more
+	if len(targets)+len(nodes) == 0 { // The agents at -agent need no other one.
+		return routesAt(ctx, c.clients[0], addresses)
 	}
-	if len(nodes)+len(addresses)+len(targets) == 0 {
-		if targets = []string{"all"}; c.Bool("self") && c.demo == nil {
-			addresses, targets = []string{agent.Address()}, nil
-		}
+	var routes []route
+	if i := slices.Index(targets, "leader"); i >= 0 && c.Bool("follow") && !c.IsSet("since") { // Whoever leads is followed.
+		targets = slices.Delete(targets, i, i+1)
+		routes = append(routes, route{name: "leader", client: c.bestAgent(ctx), target: nomad.OnServer("leader"), why: errors.New("another server may have led")})
 	}
-	for _, address := range addresses {
-		if _, err := agent.With(nomad.WithAddress(address)); err != nil {
+	if len(targets)+len(nodes) > 0 {
+		cluster, err := c.lookFor(ctx, targets)
+		if err != nil {
 			return nil, err
 		}
-		routes = append(routes, route{address: address, client: agent})
+		others, err := c.routes(ctx, cluster, targets, nodes)
+		if err != nil {
+			return nil, err
+		}
+		routes = append(routes, others...)
 	}
-	each(len(addresses), func(i int) { routes[i].direct(ctx) })
-	// Whoever leads is followed.
-	if i := slices.Index(targets, "leader"); i >= 0 && c.Bool("follow") && !c.IsSet("since") {
-		targets = slices.Delete(targets, i, i+1)
-		routes = append(routes, route{name: "leader", client: agent, target: nomad.OnServer("leader"), why: errors.New("another server may have led")})
-	}
-	if len(targets)+len(nodes) == 0 {
-		return routes, nil
-	}
-	_, others, err := c.routes(ctx, agent, targets, nodes)
-	for i, r := range others {
+	for i, r := range routes {
 		if r.role == nomad.RoleClient {
-			others[i].name = r.name[:8]
+			routes[i].name = r.name[:min(8, len(r.name))]
+		}
+		if r.why != nil || r.address == "" {
+			routes[i].client = c.withFailover(r.client)
 		}
 	}
-	if routes = append(routes, others...); err == nil && len(routes) == 0 {
+	named, err := routesAt(ctx, c.clients[0], addresses)
+	if err == nil && len(named)+len(routes) == 0 {
 		err = errors.New("there are no nodes")
 	}
-	return routes, err
+	return append(named, routes...), err
+}
+
+// routesAt returns the routes to the agents at some addresses.
+func routesAt(ctx context.Context, client *nomad.Client, addresses []string) ([]route, error) {
+	routes := make([]route, len(addresses))
+	for i, address := range addresses {
+		if _, err := client.With(nomad.WithAddress(address)); err != nil {
+			return nil, errors.New("-agent: " + withoutOption(err))
+		}
+		routes[i] = route{address: address, client: client}
+	}
+	each(len(routes), func(i int) { routes[i].direct(ctx) })
+	return routes, nil
+}
+
+// withFailover returns a client that goes on with the other agents at -address, because the one that forwards a log can stop.
+func (c *call) withFailover(client *nomad.Client) *nomad.Client {
+	all := nomad.WithAddresses(append([]string{client.Address()}, c.all...)...)
+	more, err := client.With(all, nomad.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil || len(c.all) == 1 {
+		return client
+	}
+	return more
 }
 
 // source is an agent whose log is printed.

@@ -318,7 +318,7 @@ func TestAllNodes(t *testing.T) {
 		got := runAs(t, "nomadops", "logs", "-node-id", "all", "-address", cluster.URL("server-2"))
 		assert.Equal(t, 2, got.code)
 		matches(t, got.log, "^nomadops: region (eu|global) does not list its nodes: .*broken$")
-		matches(t, run(t, cluster.Agent("server-1"), "logs", "-node-id", "xyz").log, `^nomadops: -node-id "xyz": want the ID of a node, its beginning, or all$`)
+		matches(t, run(t, nomadtest.New(t).Agent("server-1"), "logs", "-node-id", "xyz").log, `^nomadops: -node-id: no node has the name "xyz", or an ID that begins with it$`)
 		matches(t, run(t, nomadtest.New(t).Agent("server-1"), "logs", "-node-id", "all").log, `^nomadops: there are no nodes$`)
 	})
 }

@@ -82,6 +82,15 @@ func serversOf(cluster *survey.Cluster) (servers []survey.RegionServer) {
 	return servers
 }
 
+// responsesOf returns what the servers have said themselves, by their names.
+func responsesOf(report *survey.Report) map[string]survey.Server {
+	said := map[string]survey.Server{}
+	for _, s := range report.Servers {
+		said[s.Member.Name] = s
+	}
+	return said
+}
+
 // whyNotAsked says why a server could not be asked itself. An address that is a guess is called one, unless there is more reason to
 // believe that the server is down.
 func whyNotAsked(s survey.RegionServer) string {
@@ -105,16 +114,6 @@ func alive(members *nomad.Members) (n int) {
 		}
 	}
 	return n
-}
-
-// regionsOf returns the names of the regions of members, sorted.
-func regionsOf(members []nomad.Member) []string {
-	var regions []string
-	for _, m := range members {
-		regions = append(regions, m.Region())
-	}
-	slices.Sort(regions)
-	return slices.Compact(regions)
 }
 
 func (c *call) elsewhere(m nomad.Member) bool {

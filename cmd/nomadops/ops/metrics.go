@@ -54,10 +54,7 @@ func (c *call) measure(ctx context.Context, limit time.Duration) *metrics {
 	}
 	m.members(slices.DeleteFunc(slices.Clone(cluster.Report.Members), c.elsewhere))
 	m.set("nomad_cluster_disagreements", float64(len(cluster.Report.Disagreements)))
-	said := map[string]survey.Server{}
-	for _, s := range cluster.Report.Servers {
-		said[s.Member.Name] = s
-	}
+	said := responsesOf(cluster.Report)
 	for _, r := range cluster.Regions {
 		m.region(r, cluster.Report)
 		for _, s := range r.Servers {

@@ -16,6 +16,8 @@ import (
 	"syscall"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/nomad-go/nomad"
 )
 
 // failure ends a subcommand with the exit code 1 if something is wrong. That is printed already.

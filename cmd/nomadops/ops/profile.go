@@ -21,7 +21,7 @@ func profile() *cli.Command {
 		stringFlag("type", "`type`: "+strings.Join(types[:5], ", ")+",\n"+strings.Join(types[5:], ", "), "cpu", types...),
 		durationFlag("duration seconds", "record cpu and trace for this `time`, at most 1h", 5*time.Second, time.Second),
 		listFlag(serverNames, "the server of this `name`, or leader"),
-		listFlag(nodeNames, "the client agent with this name or node `ID`, or the beginning of that"),
+		listFlag(nodeNames, "the client agent with this name or node `ID`, or the beginning of an ID"),
 		stringFlag("o", "`file` to write, or - for standard output\n(default <agent>-<type>.pprof or .trace)", ""),
 		boolFlag("f", "replace the file if it exists"))
 }
@@ -32,7 +32,7 @@ func (c *call) profiled(ctx context.Context, servers, ids []string) (route, erro
 	cluster, err := c.lookFor(ctx, servers)
 	var routes []route
 	if err == nil {
-		routes, err = c.routesIn(ctx, cluster, servers, ids)
+		routes, err = c.routes(ctx, cluster, servers, ids)
 	}
 	if len(routes) > 1 && len(ids) == 0 { // Regions can have servers of the same name.
 		own, err := c.agentFor(cluster, "").Agent.Members(ctx)

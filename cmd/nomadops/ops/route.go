@@ -101,8 +101,8 @@ func (c *call) lookFor(ctx context.Context, names []string) (*survey.Cluster, er
 	return c.glance(ctx, isWanted, survey.WithSelf())
 }
 
-// routesIn returns the routes to servers and client agents in the regions of a look: see servers and nodes.
-func (c *call) routesIn(ctx context.Context, cluster *survey.Cluster, names, ids []string) ([]route, error) {
+// routes returns the routes to servers and client agents in the regions of a look: see servers and nodes.
+func (c *call) routes(ctx context.Context, cluster *survey.Cluster, names, ids []string) ([]route, error) {
 	servers, err := c.servers(ctx, cluster, names)
 	if err != nil {
 		return nil, err
@@ -148,12 +148,11 @@ func (c *call) routeTo(cluster *survey.Cluster, s survey.RegionServer) route {
 		r.why = err
 		return r
 	}
-	r.client, r.target = direct, nomad.Target{}
-	if i := slices.IndexFunc(cluster.Report.Servers, func(said survey.Server) bool { return said.Member.Name == m.Name }); i >= 0 {
-		r.self = cluster.Report.Servers[i].Self
-	}
+	r.client, r.target, r.self = direct, nomad.Target{}, responsesOf(cluster.Report)[m.Name].Self
 	return r
 }
+
+var errNotListed = errors.New("does not list its nodes")
 
 // nodes returns the routes to the client agents that ids mean: by the name of the node, the beginning of its ID, or all that are not
 // down. If a region does not list all, it also returns why.
@@ -180,7 +179,7 @@ func (c *call) nodes(ctx context.Context, cluster *survey.Cluster, ids []string)
 		var nodes []node
 		query := url.Values{"stale": {""}, "filter": {strings.Join(conditions, " or ")}}
 		if _, failed := c.agentFor(cluster, r.Name).Do(ctx, &nomad.Request{Path: "/v1/nodes", Query: query}, &nodes); failed != nil {
-			err = fmt.Errorf("region %s does not list its nodes: %w", r.Name, failed)
+			err = fmt.Errorf("region %s %w: %w", r.Name, errNotListed, failed)
 		}
 		for _, n := range nodes {
 			found = append(found, node{n.ID, n.Name, r.Name})
