@@ -162,10 +162,10 @@ func TestLook(t *testing.T) {
 				c.Agent("server-3").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 					response := httptest.NewRecorder()
 					next(response, r)
-					io.WriteString(w, strings.NewReplacer(`"server-3.global"`, `"server-3.gloabl"`, `"ServerRegion":"global"`, `"ServerRegion":"gloabl"`).Replace(response.Body.String()))
+					io.WriteString(w, strings.NewReplacer(`"server-3.global"`, `"server-3.mars"`, `"ServerRegion":"global"`, `"ServerRegion":"mars"`).Replace(response.Body.String()))
 				}, nomadtest.On("members"))
 			},
-			agents: "server-1", first: tight, against: "^server-3.global is replaced: server-3.gloabl runs at its address; ",
+			agents: "server-1", first: tight, against: "^server-3.global is replaced: server-3.mars runs at its address; ",
 		},
 		"a given agent is in another pool": {
 			change: func(c *nomadtest.Cluster) { c.AddServer("alone", nomadtest.Unjoined()) },
