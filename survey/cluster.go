@@ -48,8 +48,11 @@ func (c Cluster) Agent(region string) *nomad.Client {
 		return nil
 	}
 	relays := c.evidence.relays(region)
-	if i := slices.IndexFunc(relays, func(t testimony) bool { return t.isNamed }); i >= 0 && region == "" {
-		return relays[i].client
+	isLeaderless := slices.ContainsFunc(c.Regions, func(r *Region) bool { return r.Name == region && r.HasLeader == No })
+	for _, t := range relays {
+		if region == "" && t.isNamed || isLeaderless && t.isIn(region) { // Others would pass requests on to its dead servers too.
+			return t.client
+		}
 	}
 	return relays[0].client
 }

@@ -206,6 +206,19 @@ func TestLook(t *testing.T) {
 	}
 }
 
+// TestAgentOfRegion prefers the leader, and in a region without one its last server to one of another region.
+func TestAgentOfRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
+		seen := lookAt(t, cluster, "server-4")
+		assert.Equal(t, cluster.URL("server-1"), seen.Agent("global").Address())
+		assert.Equal(t, cluster.URL("server-4"), seen.Agent("").Address())
+		cluster.Agent("server-1").Stop()
+		cluster.Agent("server-2").Stop()
+		assert.Equal(t, cluster.URL("server-3"), lookAt(t, cluster, "server-4").Agent("global").Address())
+	})
+}
+
 // TestLookIsToldAtOnce has a client that would wait for the cluster.
 func TestLookIsToldAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -53,13 +53,21 @@ func (b *collection) collect(ctx context.Context, m *manifest) error {
 	}
 	hangs := make([]error, len(routes))
 	var checking sync.WaitGroup
-	checking.Go(func() { each(len(routes), func(i int) { hangs[i] = routes[i].hangs(ctx, b.Duration("timeout")) }) })
+	for i, r := range routes {
+		checking.Go(func() { // The gossip keys below wait for a server that hangs.
+			hangs[i] = r.hangs(ctx, b.Duration("timeout"))
+			if hangs[i] != nil {
+				b.note("%s: %s", r.name, hangs[i])
+			}
+		})
+	}
 	m.Agents = []*bundleAgent{b.cluster(ctx)}
 	checking.Wait()
 	for i, r := range routes {
 		folder := path.Join(string(r.role), fileName(r.name))
 		a := &bundleAgent{Name: r.name, Status: r.status, Address: r.client.Address(), Folder: folder, Parts: inRegion(r.region, b.parts(r)), unreachable: r.why}
 		if hangs[i] != nil { // Each request for it would wait for the whole of -timeout.
+			a.isReported = true
 			for _, p := range a.Parts {
 				p.get = func(context.Context, *part) error { return hangs[i] }
 			}

@@ -34,6 +34,7 @@ type bundleAgent struct {
 	Parts   []*part `json:"parts"`
 
 	unreachable error // why it is not asked itself
+	isReported  bool  // its problem was printed before its parts were collected
 }
 
 // summarize sets what follows from the parts.

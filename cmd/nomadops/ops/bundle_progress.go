@@ -68,6 +68,9 @@ func (r *progress) state() (problems, pending map[string][]string) {
 	defer r.mu.Unlock()
 	problems, pending = map[string][]string{}, map[string][]string{}
 	for _, a := range r.agents {
+		if a.isReported {
+			continue
+		}
 		var done []*part
 		var files []string
 		for _, p := range a.Parts {

@@ -362,6 +362,7 @@ func TestBundleOfAHungServer(t *testing.T) {
 		got := runAs(t, "nomadops", "bundle", "-duration", "0", "-pprof-duration", "0", "-o", filepath.Join(t.TempDir(), "x"), "-address", addresses(cluster))
 		assert.Equal(t, 1, got.code)
 		matches(t, got.out, `from 3 agents\n  server-3.global: it does not respond at \S+, nor within 2s through .*\n\z`)
+		matches(t, got.log, `\Anomadops: server-3.global: it does not respond at `)
 		assert.Equal(t, 4*time.Second, time.Since(started), "exact in simulated time")
 	})
 }
