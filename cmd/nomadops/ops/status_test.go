@@ -73,7 +73,8 @@ func TestCrashedLeader(t *testing.T) {
 		cluster.Agent("server-1").Inject(gone, nomadtest.On("/v1/status/leader", "/v1/operator/autopilot/health"))
 		got := run(t, cluster.Agent("server-1"), "status")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^global: NO LEADER; gossip calls 3 of 3 servers alive\n  no leader responds: .*connection refused$`)
+		matches(t, got.out, `^global: it is unknown who leads; gossip calls 3 of 3 servers alive\n  no leader responds: asked through server-1.global: .*connection refused$`,
+			`^  server-2.global, server-3.global cannot be asked at the guessed address .*\n  if a guessed address is wrong, .* -address, .* -port$`)
 		matches(t, run(t, cluster.Agent("server-1"), "status", "-json").out, `"leader":null`)
 	})
 }
@@ -99,16 +100,16 @@ func TestWait(t *testing.T) {
 		}, nomadtest.On("/v1/operator/autopilot/health", "/v1/acl/token/self"))
 		got := run(t, agent, "status")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive\n  server-3.global cannot vote yet$`,
+		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive\n  server-3.global has a new ID, and Raft still has its former one$`,
 			`^eu: server-4 leads, it is unknown how many more can fail safely; gossip calls 1 of 1 server alive\n  it does not know the ACL token: Permission denied$`)
 		got = run(t, agent, "status", "-wait", "30s")
-		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global cannot vote yet; region global has no server to spare\n" +
+		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global has a new ID, and Raft still has its former one; region global has no server to spare\n" +
 			"nomadops: stop no other server\n"}, got)
 		got = run(t, agent, "status", "-wait", "5m")
 		assert.Zero(t, got.code, got.log)
 		assert.GreaterOrEqual(t, time.Since(started), 74*time.Second)
 		got = run(t, agent, "status", "-wait", "1m", "-region", "eu")
-		assert.Equal(t, 1, got.code, "the only server of the only region")
+		assert.Equal(t, 2, got.code, "the only region refuses the token")
 	})
 }
 
@@ -240,7 +241,7 @@ func TestSilentServer(t *testing.T) {
 		args := []string{"status", "-address", addresses(cluster)}
 		got := runAs(t, "nomadops", args...)
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^  server-3.global did not respond to the leader, but responds at `+cluster.URL("server-3")+`: its RPC port may be wrong or closed$`)
+		matches(t, got.out, `^  server-3.global did not respond to the leader, but responds at `+cluster.URL("server-3")+`$`)
 		cluster.Agent("server-3").Inject(nomadtest.Reset())
 		matches(t, runAs(t, "nomadops", args...).out, `^  server-3.global did not respond to the leader: .*connection`)
 		matches(t, run(t, cluster.Agent("server-1"), args[0]).out, `^  server-3.global did not respond to the leader$`) // Another one responds at the address.
@@ -266,5 +267,63 @@ func TestNewAgent(t *testing.T) {
 			got := run(t, agent, sub, "-token", nomadtest.ManagementToken)
 			assert.Zero(t, got.code, got.log)
 		}
+	})
+}
+
+// TestWaitEndsWithoutAResult has what waiting cannot mend, and an agent that never responds.
+func TestWaitEndsWithoutAResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+		agent := cluster.Agent("server-1")
+		for _, test := range []struct {
+			token, region, want string
+			took                time.Duration
+		}{
+			{nomadtest.ManagementToken, "Global", `there is no region "Global", but global`, 0},
+			{nomadtest.NodeReadToken, "", `region global: the ACL token lacks operator:read: Permission denied`, 2 * time.Second},
+			{"", "", agent.URL() + `: Permission denied: it requires a valid ACL token with node:read`, 2 * time.Second},
+		} {
+			started := time.Now()
+			got := run(t, agent, "status", "-wait", "5m", "-token", test.token, "-region", test.region)
+			assert.Equal(t, result{2, "", "nomadops: " + test.want + "\n"}, got)
+			assert.Equal(t, test.took, time.Since(started), "exact in simulated time")
+		}
+		agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.For(1500*time.Millisecond))
+		assert.Zero(t, run(t, agent, "status", "-wait", "0", "-token", nomadtest.ManagementToken).code, "it has just started")
+
+		agent.Stop()
+		assert.Equal(t, 2, run(t, agent, "status", "-wait", "10s").code)
+		time.AfterFunc(time.Minute, agent.Start)
+		assert.Zero(t, run(t, agent, "status", "-wait", "5m", "-token", nomadtest.ManagementToken).code, "the agent is the one that restarts")
+	})
+}
+
+// TestNoneToSpare has two servers. That is a problem of status only if bootstrap_expect asks for more, and always a no of -wait.
+func TestNoneToSpare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(2)).Agent("server-1")
+		assert.Zero(t, run(t, agent, "status").code)
+		assert.Equal(t, result{1, "", "nomadops: not yet: region global has no server to spare\nnomadops: stop no other server\n"}, run(t, agent, "status", "-wait", "0"))
+		agent.SetTag("expect", "3")
+		got := run(t, agent, "status")
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `\Aglobal: server-1 leads, 0 more can fail safely; 2 of 2 servers alive\n  it has 2 of the 3 servers that bootstrap_expect asks for$`)
+	})
+}
+
+// TestWatchShortSilence has a follower miss the rounds of its leader for 6 s, which gossip does not notice.
+func TestWatchShortSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		got := follow(t, func() {
+			cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				answer := httptest.NewRecorder()
+				next(answer, r)
+				id := `,"ID":"` + cluster.Agent("server-3").ServerID()
+				io.WriteString(w, regexp.MustCompile(`"[^"]*"`+id).ReplaceAllString(answer.Body.String(), `"77ms"`+id))
+			}, nomadtest.On("/v1/operator/autopilot/health"), nomadtest.For(6*time.Second))
+		}, "nomadops", "watch", "-address", addresses(cluster))
+		matches(t, got.out, `0 more can fail safely\n\S+ server-3.global did not respond to the leader, but responds at \S+\n`+
+			`\S+ global: server-1 leads, 1 more can fail safely\n\S+ server-3.global is well again$`)
 	})
 }
