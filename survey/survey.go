@@ -233,6 +233,7 @@ func WithHealth() Option {
 //
 // It requires the ACL capability node:read.
 func Run(ctx context.Context, client *nomad.Client, opts ...Option) (*Report, error) {
+	ctx = nomad.FailFast(ctx) // a server that is down is a result
 	s, err := newSettings(client, opts)
 	if err != nil {
 		return nil, err

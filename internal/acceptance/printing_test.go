@@ -66,7 +66,7 @@ var structs = []any{
 	agentconfig.Users{}, agentconfig.Vault{}, agentconfig.Version{}, agentconfig.Wait{},
 
 	watch.EventOptions{}, watch.StreamEvent{}, watch.HealthEvent{}, watch.LogEvent{}, watch.LogOptions{}, watch.MemberEvent{}, watch.Options{},
-	survey.Disagreement{}, survey.Region{}, survey.RegionServer{}, survey.Report{}, survey.Server{}, survey.View{},
+	survey.Cluster{}, survey.Disagreement{}, survey.Region{}, survey.RegionServer{}, survey.Report{}, survey.Server{}, survey.View{},
 	nomadtest.Request{},
 }
 
@@ -79,7 +79,7 @@ var handles = []string{
 
 // without are the exported types that hold no secret: enumerations, interfaces, and data that a test makes up.
 var without = []string{
-	"nomad.LogLevel", "nomad.MemberStatus", "nomad.ProfileType", "nomad.Role", "watch.Kind",
+	"nomad.LogLevel", "nomad.MemberStatus", "nomad.ProfileType", "nomad.Role", "watch.Kind", "survey.Answer",
 	"watch.HealthAgent", "watch.LogAgent", "watch.MembersAgent", "watch.StoredLogAgent",
 	"nomadtest.Event",
 }
