@@ -30,7 +30,7 @@ var packages = []string{
 
 // The packages of the standard library that snippets use without importing them.
 var standard = []string{
-	"context", "encoding/json", "errors", "fmt", "io", "log", "log/slog", "net/http", "net/url", "os", "os/signal", "syscall", "testing",
+	"context", "encoding/json", "errors", "fmt", "io", "io/fs", "log", "log/slog", "net/http", "net/url", "os", "os/signal", "syscall", "testing",
 	"net", "testing/synctest", "time",
 }
 

@@ -1,5 +1,5 @@
 // Quickstart makes the main calls of package nomad, and prints each one above its result. It uses the agent at NOMAD_ADDR and
-// changes nothing there, or else a cluster in memory, in which it replaces a server that has crashed.
+// changes nothing there, or else a cluster in memory, in which the server in use crashes and is replaced.
 package main
 
 import (
@@ -53,18 +53,25 @@ func read(ctx context.Context, p *printer, client *nomad.Client) {
 func inMemory(ctx context.Context, p *printer) error {
 	cluster := nomadtest.NewCluster(nomadtest.Servers(3), nomadtest.ClientAgents(1))
 	defer cluster.Close()
-	client, node := cluster.Client("server-1"), cluster.Client("client-1")
+	client, err := nomad.NewClient(nomad.WithAddresses(cluster.URL("server-3"), cluster.URL("server-1"), cluster.URL("server-2")))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
 	read(ctx, p, client)
 
 	cluster.Agent("server-3").Stop() // a crash
+	self, err := client.Agent.Self(ctx)
+	p.print("client.Agent.Self(ctx)", "failover: server-3 has crashed, and the same Client goes on with another server", self, err)
 	fourth := cluster.AddServer("server-4", nomadtest.Unjoined())
 	joined, err := client.Agent.Join(ctx, fourth.SerfAddr())
-	p.print("client.Agent.Join(ctx, address)", "server-3 has crashed, and server-4 replaces it", joined, err)
+	p.print("client.Agent.Join(ctx, address)", "server-4 replaces it", joined, err)
 	members, err := client.Agent.Members(ctx)
 	p.print("client.Agent.Members(ctx)", "a server that has crashed stays in the list", members, err)
 	err = client.Agent.ForceLeave(ctx, "server-3.global")
 	p.print(`client.Agent.ForceLeave(ctx, "server-3.global")`, "it will not come back, so the others stop trying to reach it", "done", err)
 
+	node := cluster.Client("client-1")
 	err = node.Agent.UpdateServers(ctx, fourth.RPCAddr())
 	p.print("node.Agent.UpdateServers(ctx, address)", "the agent of a node uses the new server", "done", err)
 	servers, err := node.Agent.Servers(ctx)

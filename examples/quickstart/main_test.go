@@ -21,6 +21,7 @@ func TestQuickstart(t *testing.T) {
 	}
 	for _, want := range []string{
 		`client\.Agent\.Members\(ctx\) // .*\n(  .*\n)*  server-3\.global .*failed .*\n  server-4\.global .*alive`,
+		`Self\(ctx\) // .*\n  server-3\.global (.*\n)+client\.Agent\.Self\(ctx\) // failover.*\n  server-1\.global `,
 		`node\.Agent\.Servers\(ctx\) // .*\n  \[127\.0\.0\.1:\d+\]\n`,
 	} {
 		if !regexp.MustCompile(want).Match(text.Bytes()) {

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// TestReplace replaces all servers. An operator takes a minute to stop each old one, and it is not forced to leave before that.
+func TestReplace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs(), nomadtest.MutualTLS(), nomadtest.RealDelays())
+		for n := 1; n <= 3; n++ {
+			old, added := cluster.Agent(fmt.Sprint("server-", n)), cluster.AddServer(fmt.Sprint("server-", n+3), nomadtest.Unjoined())
+			began := time.Now()
+			stop := func() { time.AfterFunc(time.Minute, old.Stop) }
+			require.NoError(t, replace(t.Context(), old.Client(), old.Name()+".global", added.URL(), added.SerfAddr(), stop))
+			assert.Greater(t, time.Since(began), time.Minute)
+		}
+		members, err := cluster.Client("server-4").Agent.Members(t.Context())
+		require.NoError(t, err)
+		var names []string
+		for m := range members.All() {
+			names = append(names, m.String())
+		}
+		assert.Equal(t, []string{"server-4.global (alive)", "server-5.global (alive)", "server-6.global (alive)"}, names)
+	})
+}
+
+// TestReplaceInTrouble has another server that is down. The old one must not be stopped then.
+func TestReplaceInTrouble(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		added := cluster.AddServer("server-4", nomadtest.Unjoined())
+		cluster.Agent("server-3").Stop()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		err := replace(ctx, cluster.Client("server-1"), "server-1.global", added.URL(), added.SerfAddr(), func() { t.Error("the old server is stopped") })
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+	})
+}
+
+// TestWrongServer has arguments with which the old server must not be stopped.
+func TestWrongServer(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu")))
+	added, client := cluster.AddServer("server-4"), cluster.Client("server-1")
+	for old, want := range map[string]string{
+		"server-1":        "want the full name of a server",
+		"server-2.eu":     "want another server in the region",
+		"server-4.global": "want another server in the region",
+	} {
+		assert.ErrorContains(t, replace(t.Context(), client, old, added.URL(), added.SerfAddr(), nil), want)
+	}
+	assert.ErrorContains(t, run(t.Context(), []string{"server-1.global"}), "want the name of the old server and")
+}
+
+func TestInMemory(t *testing.T) {
+	assert.NoError(t, run(t.Context(), nil))
+}
