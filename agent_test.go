@@ -17,8 +17,8 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/agentstats"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/wire"
 )
 
 func TestMain(m *testing.M) {

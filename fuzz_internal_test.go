@@ -7,7 +7,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/nomad-go/nomad/internal/acceptance/corpus"
+	"github.com/nomad-go/nomad/internal/test/acceptance/corpus"
 )
 
 // FuzzErrorText turns arbitrary error messages of agents into errors.

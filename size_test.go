@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 // TestMemoryOfResponses sends documents below the limit whose values take much more memory than their JSON: as many as fit, and fewer, down to those that are

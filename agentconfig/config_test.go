@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/nomad-go/nomad/internal/acceptance/corpus"
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/acceptance/corpus"
+	"github.com/nomad-go/nomad/internal/test/wire"
 	"github.com/nomad-go/nomad/secret"
 )
 

@@ -3,7 +3,7 @@ package docs
 import (
 	"testing"
 
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 func TestMain(m *testing.M) {

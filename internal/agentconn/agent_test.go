@@ -22,9 +22,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
 	"github.com/nomad-go/nomad/internal/agentconn"
 	"github.com/nomad-go/nomad/internal/memnet"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 const (

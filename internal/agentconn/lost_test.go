@@ -21,8 +21,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
 	"github.com/nomad-go/nomad/internal/memnet"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 // breaks returns a handler that sends a part of a response, if any, and then closes or resets the connection.

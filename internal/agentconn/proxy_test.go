@@ -22,8 +22,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
 	"github.com/nomad-go/nomad/internal/agentconn"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 // startProxy starts a proxy that connects to an agent, whatever address it is asked for. It is not an http.Server because that

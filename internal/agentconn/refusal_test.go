@@ -21,9 +21,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
 	"github.com/nomad-go/nomad/internal/agentconn"
 	"github.com/nomad-go/nomad/internal/memnet"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 // TestFullOrDead has an agent that closes new connections without a word, as a full agent with TLS does, and also a load balancer

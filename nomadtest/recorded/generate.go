@@ -8,7 +8,7 @@ import (
 	"log"
 	"os"
 
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/wire"
 )
 
 func main() {

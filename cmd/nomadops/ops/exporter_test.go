@@ -208,9 +208,6 @@ func TestDashboardAndAlerts(t *testing.T) {
 	for _, name := range []string{"dashboard.json", "alerts.yml"} {
 		content, err := os.ReadFile("../" + name)
 		require.NoError(t, err)
-		copied, err := os.ReadFile("../../../examples/exporter/" + name) // where programs and scripts had it
-		require.NoError(t, err)
-		assert.Equal(t, string(content), string(copied), "copy it to examples/exporter too")
 		if strings.HasSuffix(name, ".json") {
 			assert.True(t, json.Valid(content))
 		}

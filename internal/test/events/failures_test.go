@@ -20,7 +20,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/realcluster"
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/wire"
 )
 
 var long = flag.Bool("long", false, "make 2,000 changes, and test tokens that end")

@@ -1,7 +1,7 @@
 // Record sends the requests of the newest recording to real agents of another version of Nomad, and writes their responses
 // in the same form:
 //
-//	NOMAD_BIN=/path/to/nomad go run ./internal/wire/record
+//	NOMAD_BIN=/path/to/nomad go run ./internal/test/wire/record
 //
 // With -self it records only what a server reports of itself, which is all that package nomadtest takes from a recording.
 package main
@@ -28,14 +28,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/wire"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
 func main() {
 	log.SetFlags(0)
 	self := flag.Bool("self", false, "record only what a server reports of itself")
-	folder := flag.String("o", "internal/wire/testdata", "the `folder` for the recording")
+	folder := flag.String("o", "internal/test/wire/testdata", "the `folder` for the recording")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/wire"
 )
 
 func versions(all []wire.Recording) (names []string) {

@@ -20,7 +20,7 @@ import (
 
 // TestOrder holds the files of package nomad against their list in CONTRIBUTING.md: each uses only those below it.
 func TestOrder(t *testing.T) {
-	text, err := os.ReadFile("../../CONTRIBUTING.md")
+	text, err := os.ReadFile("../../../CONTRIBUTING.md")
 	require.NoError(t, err)
 	_, list, _ := strings.Cut(string(text), "from top to bottom")
 	list, _, _ = strings.Cut(list, "\n\n##")
@@ -31,7 +31,7 @@ func TestOrder(t *testing.T) {
 
 	files := token.NewFileSet()
 	parsed := map[string]*ast.File{}
-	paths, err := filepath.Glob("../../*.go")
+	paths, err := filepath.Glob("../../../*.go")
 	require.NoError(t, err)
 	for _, file := range paths {
 		if name := filepath.Base(file); !strings.HasSuffix(name, "_test.go") && name != "doc.go" {

@@ -23,8 +23,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
 	"github.com/nomad-go/nomad/internal/memnet"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 

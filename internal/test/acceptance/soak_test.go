@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -29,7 +29,7 @@ var soak = flag.Duration("soak", 0, "how long TestSoak runs")
 // TestSoak runs one Client for a while against an agent that restarts, stalls, resets connections, answers nonsense and
 // rotates its certificates and token:
 //
-//	go test ./internal/acceptance -run Soak -soak 9m -v
+//	go test ./internal/test/acceptance -run Soak -soak 9m -v
 //
 // Once a minute the calls pause until idle connections are closed, and what is left is counted. Goroutines and heap must
 // not grow, and no call may fail because of a rotation.

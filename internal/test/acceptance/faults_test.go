@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 // matrixFault is a fault that occurs when a client connects, or when it sends a request.

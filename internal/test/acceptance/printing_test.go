@@ -30,7 +30,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/agentconfig"
 	"github.com/nomad-go/nomad/agentstats"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/secret"
 	"github.com/nomad-go/nomad/survey"
@@ -96,11 +96,11 @@ func TestEveryExportedTypeIsPrinted(t *testing.T) {
 	}
 	slices.Sort(listed)
 	var found []string
-	require.NoError(t, filepath.WalkDir("../..", func(path string, entry fs.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir("../../..", func(path string, entry fs.DirEntry, err error) error {
 		switch name := entry.Name(); {
 		case err != nil:
 			return err
-		case entry.IsDir() && path != "../.." &&
+		case entry.IsDir() && path != "../../.." &&
 			(name == "internal" || name == "testdata" || name == "bench" || name == "examples" || strings.HasPrefix(name, ".")):
 			return filepath.SkipDir
 		case entry.IsDir() || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go"):

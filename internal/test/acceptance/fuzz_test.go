@@ -22,9 +22,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/corpus"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
-	"github.com/nomad-go/nomad/internal/wire"
+	"github.com/nomad-go/nomad/internal/test/acceptance/corpus"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/wire"
 )
 
 // assertReadable checks that an error is one line of bounded length without a secret.

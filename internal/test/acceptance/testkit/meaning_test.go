@@ -13,7 +13,7 @@ import (
 
 // TestSentinelsAreComplete compares the sentinels with the errors that the root package declares.
 func TestSentinelsAreComplete(t *testing.T) {
-	files, err := filepath.Glob("../../../*.go")
+	files, err := filepath.Glob("../../../../*.go")
 	require.NoError(t, err)
 	declared := map[string]bool{}
 	for _, file := range files {

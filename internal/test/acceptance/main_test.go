@@ -13,8 +13,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acceptance/testkit"
 	"github.com/nomad-go/nomad/internal/memnet"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
