@@ -21,10 +21,13 @@ var clients = []struct {
 	connect func(url string) (client, error)
 }{
 	{"this client", connectThis},
-	{"official, on this client's connections", connectLent},
+	{"official, through this client", connectLent},
 	{"official, tuned transport", func(url string) (client, error) { return connectOfficial(url, tuned()) }},
 	{"official client", func(url string) (client, error) { return connectOfficial(url, nil) }},
 }
+
+// tunedColumn is the client that the others are compared with.
+const tunedColumn = 2
 
 func connectThis(url string) (client, error) {
 	c, err := nomad.NewClient(nomad.WithAddress(url))

@@ -1,10 +1,9 @@
-// Command bench compares how many calls a second this client and Nomad's official one make. It prints a table in Markdown,
-// and draws a chart of it.
+// Command bench compares how many calls a second this client and Nomad's official one make. It prints a table in Markdown.
 //
-//	go run . -chart chart.svg                           # on an agent in memory
-//	NOMAD_BIN=/path/to/nomad go run . -chart chart.svg  # on a real agent, which it starts on loopback
+//	go run .                           # on an agent in memory
+//	NOMAD_BIN=/path/to/nomad go run .  # on a real agent, which it starts on loopback
 //
-// It ends after two minutes at most.
+// It ends after two minutes, or after the time of -for and a minute.
 package main
 
 import (
@@ -16,12 +15,10 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
-	"path/filepath"
-	"regexp"
-	"runtime"
 	"syscall"
 	"time"
 
+	"github.com/nomad-go/nomad/bench/internal/machine"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -29,23 +26,20 @@ import (
 // system drops attempts to connect, and repeats them after a second.
 var loads = []struct{ goroutines, turns int }{{1, 1}, {16, 1}, {256, 1}, {1000, 1}, {10_000, 3}}
 
-const (
-	turn  = 700 * time.Millisecond
-	span  = 75 * time.Second  // after which no round starts. One takes 20 seconds, or longer if the machine is busy
-	limit = 110 * time.Second // of the whole run, before a real agent is stopped, which takes some seconds
-)
+const turn = 700 * time.Millisecond
 
 func main() {
-	chart := flag.String("chart", "", "also draw the chart in this SVG `file`")
+	span := flag.Duration("for", 75*time.Second, "begin no new round after this `duration`; a round takes 20 s")
 	flag.Parse()
 	if flag.NArg() > 0 {
-		fmt.Fprintf(os.Stderr, "bench: unexpected argument %q; the only flag is -chart FILE\n", flag.Arg(0))
+		fmt.Fprintf(os.Stderr, "bench: unexpected argument %q; the only flag is -for DURATION\n", flag.Arg(0))
 		os.Exit(2)
 	}
 	log.SetOutput(io.Discard)                                                              // net/http logs each connection that the agent refuses
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM) // or a real agent would go on
+	limit := *span + 45*time.Second
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("it is not done after %v: the machine is too busy to measure anything", limit))
-	err := run(ctx, os.Stdout, *chart, turn, span)
+	err := run(ctx, os.Stdout, turn, *span)
 	cancel()
 	stop()
 	if err != nil {
@@ -54,10 +48,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, out io.Writer, chart string, turn, span time.Duration) error {
-	if _, err := os.Stat(filepath.Dir(chart)); err != nil {
-		return fmt.Errorf("-chart %s: %w", chart, err)
-	}
+func run(ctx context.Context, out io.Writer, turn, span time.Duration) error {
 	began := time.Now()
 	// Each client has an agent of its own, because one that was overloaded goes on refusing connections for a moment.
 	var agent string
@@ -89,12 +80,8 @@ func run(ctx context.Context, out io.Writer, chart string, turn, span time.Durat
 			}
 		}
 	}
-	where := fmt.Sprintf("%s, %s, %s", machine(), runtime.Version(), time.Now().Format(time.DateOnly))
-	printTable(out, agent, where, table)
-	if chart == "" {
-		return nil
-	}
-	return os.WriteFile(chart, draw(agent, where, table), 0o644)
+	printTable(out, agent, machine.Describe(), table)
+	return nil
 }
 
 // startAgent starts the real agent that NOMAD_BIN names, or one in memory without it.
@@ -113,14 +100,4 @@ func startAgent(ctx context.Context) (url, name string, stop func(), err error) 
 		return "", "", nil, err
 	}
 	return agent.URL(), "a server of Nomad " + members.Members[0].Tags["build"], agent.Close, nil
-}
-
-// machine describes the processors.
-func machine() string {
-	model := runtime.GOARCH
-	info, _ := os.ReadFile("/proc/cpuinfo") // on Linux
-	if found := regexp.MustCompile(`model name\s*: (.*\S)`).FindSubmatch(info); found != nil {
-		model = string(found[1])
-	}
-	return fmt.Sprintf("%s, %d cores", model, runtime.NumCPU())
 }

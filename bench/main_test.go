@@ -2,12 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/xml"
 	"errors"
 	"net/http"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,28 +19,20 @@ import (
 func TestRun(t *testing.T) {
 	t.Setenv("NOMAD_BIN", "")
 	var out strings.Builder
-	chart := filepath.Join(t.TempDir(), "chart.svg")
-	require.NoError(t, run(t.Context(), &out, chart, 5*time.Millisecond, 0))
+	require.NoError(t, run(t.Context(), &out, 5*time.Millisecond, 0))
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	require.Len(t, lines, 4+len(loads))
 	for _, line := range lines[2:] {
 		assert.Equal(t, 2+len(clients), strings.Count(line, "|"), line)
 		assert.NotContains(t, strings.Split(line, "|")[2], "failed", "a call of this client")
 	}
-	svg, err := os.ReadFile(chart)
-	require.NoError(t, err)
-	assert.NoError(t, xml.Unmarshal(svg, new(struct{})))
 }
 
 func TestRunEndsWithItsContext(t *testing.T) {
 	t.Setenv("NOMAD_BIN", "")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("enough"))
-	assert.EqualError(t, run(ctx, new(strings.Builder), "", time.Hour, 0), "enough")
-}
-
-func TestRunRefusesAChartInNoFolder(t *testing.T) {
-	assert.ErrorContains(t, run(t.Context(), new(strings.Builder), "missing/chart.svg", time.Hour, 0), "-chart missing/chart.svg: ")
+	assert.EqualError(t, run(ctx, new(strings.Builder), time.Hour, 0), "enough")
 }
 
 // TestClients checks that the clients differ in what the table says.
@@ -87,26 +75,11 @@ func TestCell(t *testing.T) {
 	c.add(100, 0, 100)
 	assert.Equal(t, 100.0, c.perSecond(), "the median")
 	assert.Equal(t, 10.0, c.failedPercent())
+	assert.Equal(t, 2.0, c.ratioTo(cell{rates: []float64{100, 25, 400}}), "the median of 3, 2 and 0.25")
 }
 
 func TestGrouped(t *testing.T) {
 	for number, want := range map[float64]string{0: "0", 274.6: "275", 999: "999", 1284: "1,280", 16_149: "16,100", 99_960: "100,000"} {
 		assert.Equal(t, want, grouped(number))
 	}
-}
-
-// TestDraw checks that a bar is as long as its value.
-func TestDraw(t *testing.T) {
-	table := make([][]cell, len(loads))
-	for i := range table {
-		for _, perSecond := range []float64{2000, 500, 4000, 1000} {
-			table[i] = append(table[i], cell{succeeded: 1, failed: 1, rates: []float64{perSecond}})
-		}
-	}
-	var lengths []string
-	for _, bar := range regexp.MustCompile(`width="([\d.]+)" height="14"`).FindAllSubmatch(draw("", "", table), -1) {
-		lengths = append(lengths, string(bar[1]))
-	}
-	speeds := []string{"215.0", "53.8", "430.0", "107.5"}
-	assert.Equal(t, append(append(speeds, speeds...), "215.0", "215.0", "215.0", "215.0"), lengths)
 }

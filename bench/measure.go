@@ -51,9 +51,20 @@ func (c *cell) add(succeeded, failed, perSecond float64) {
 }
 
 // perSecond is the median of all rounds.
-func (c cell) perSecond() float64 {
-	rates := slices.Sorted(slices.Values(c.rates))
-	return (rates[(len(rates)-1)/2] + rates[len(rates)/2]) / 2
+func (c cell) perSecond() float64 { return median(c.rates) }
+
+// ratioTo compares the rate of each round with that of another client in the same round, and returns the median.
+func (c cell) ratioTo(other cell) float64 {
+	ratios := make([]float64, len(c.rates))
+	for round := range ratios {
+		ratios[round] = c.rates[round] / max(other.rates[round], 1)
+	}
+	return median(ratios)
+}
+
+func median(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
 // failedPercent is the share of calls that failed, in all rounds together.

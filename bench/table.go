@@ -9,15 +9,19 @@ import (
 
 // printTable prints what was measured in Markdown.
 func printTable(out io.Writer, agent, where string, table [][]cell) {
-	fmt.Fprintf(out, "Successful calls per second of `Members` on %s (%s):\n\n| goroutines |", agent, where)
+	fmt.Fprintf(out, "Successful calls per second of `Members` on %s, and their ratio to the tuned transport, in %d rounds (%s):\n\n| goroutines |",
+		agent, len(table[0][0].rates), where)
 	for _, client := range clients {
 		fmt.Fprintf(out, " %s |", client.name)
 	}
 	fmt.Fprint(out, "\n|---|---|---|---|---|\n")
 	for i, row := range table {
 		fmt.Fprintf(out, "| %s |", grouped(float64(loads[i].goroutines)))
-		for _, c := range row {
+		for column, c := range row {
 			fmt.Fprintf(out, " %s", grouped(c.perSecond()))
+			if column != tunedColumn {
+				fmt.Fprintf(out, " (%.2f)", c.ratioTo(row[tunedColumn]))
+			}
 			if c.failed > 0 {
 				fmt.Fprintf(out, ", %s failed", percent(c.failedPercent()))
 			}

@@ -1,4 +1,3 @@
-// Package docs tests the documentation: its code compiles, its numbers are those of the code, its links lead somewhere.
 package docs
 
 import (
@@ -92,7 +91,7 @@ func TestSnippetsCompile(t *testing.T) {
 	if os.Getenv("NOMAD_TEST_ALL") == "" {
 		return // only the module bench requires the official client
 	}
-	c, err := makeChecker("../bench", "ctx context.Context, client *nomad.Client, official *api.Client", "context", "net/http",
+	c, err := makeChecker("../bench", "ctx context.Context, client *nomad.Client, official *api.Client", "context", "errors", "fmt", "log", "net/http", "time",
 		module, "github.com/hashicorp/nomad/api")
 	require.NoError(t, err)
 	for _, s := range official {
@@ -114,13 +113,20 @@ func TestProgramsRun(t *testing.T) {
 			continue
 		}
 		programs++
+		want, module := "server-1.global alive 2.0.5\nserver-2.global alive 2.0.5\n", ".."
+		if usesOfficialClient(s) {
+			if os.Getenv("NOMAD_TEST_ALL") == "" {
+				continue
+			}
+			want, module = want+"0 jobs\n", "../bench" // which requires the official client
+		}
 		file := filepath.Join(t.TempDir(), "main.go")
 		require.NoError(t, os.WriteFile(file, []byte(s.Code), 0o600))
 		run := exec.CommandContext(t.Context(), "go", "run", file)
-		run.Dir = ".."
+		run.Dir = module
 		output, err := run.CombinedOutput()
 		assert.NoError(t, err, s)
-		assert.Equal(t, "server-1.global alive 2.0.5\nserver-2.global alive 2.0.5\n", string(output), s)
+		assert.Equal(t, want, string(output), s)
 	}
 	assert.Equal(t, 2, programs)
 }

@@ -1,17 +1,16 @@
 package ops
 
 import (
-	_ "embed"
 	"fmt"
 	"strings"
 
 	"github.com/urfave/cli/v3"
+
+	"github.com/nomad-go/nomad/docs"
 )
 
 // manual has what the help says about subcommands, and about metrics.
-//
-//go:embed README.md
-var manual string
+var manual = docs.Nomadops
 
 // section returns the title and the text of a section of the manual.
 func section(name string) (title, text string) {
