@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -191,16 +192,13 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 		return nil, failure{error: checked.err, unsent: true, passes: true}
 	}
 	ctx, end := context.WithCancelCause(agentconn.WithOthers(ctx))
-	waiting := newPeriod(ctx)
-	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting, r, current, end) })
+	waiting := sync.OnceValue(func() period { return newPeriod(ctx) }) // few requests take long enough to need it
+	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting(), r, current, end) })
 	res, err := send(ctx, r)
-	if !r.endless { // what has begun to arrive is read to its end
-		checks.Stop()
-		waiting.end()
+	if !r.endless && !checks.Stop() { // what has begun to arrive is read to its end
+		waiting().end()
 	}
-	if res == nil {
-		end(nil)
-	}
+	endWith(res, end)
 	if errors.Is(err, ErrUnavailable) {
 		a.failed.Store(true)
 	}

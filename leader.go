@@ -40,9 +40,7 @@ func (l *leaders) send(ctx context.Context, t *transport, r *request, send attem
 		drop(res)
 		return nil, &cause{err: errNewLeader}
 	}
-	if res == nil {
-		end(nil)
-	}
+	endWith(res, end)
 	return res, err
 }
 

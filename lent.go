@@ -4,12 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
@@ -19,26 +16,19 @@ type lentTransport struct{ caller *caller }
 
 // RoundTrip sends a request, again if need be.
 func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error) {
-	c := t.caller
-	r, isForAgent := c.newLentRequest(original)
+	r, isForAgent := t.caller.newLentRequest(original)
 	defer r.upload.end()
-	silence := time.Duration(0) // no limit
-	if r.path == eventsPath {
-		silence = eventLimit
+	ctx := original.Context()
+	r.setDeadline(ctx)
+	s := newLentStream(ctx, r)
+	if s != nil {
+		ctx = s.ctx
 	}
-	s := newStream(original.Context(), r, silence)
-	r.setDeadline(original.Context())
 	if r.isBlocking {
-		s.endAfter(c.timeout + r.wait)
+		s.endAfter(r.settings.timeout + r.wait)
 		defer s.start.Stop()
 	}
-	var res *http.Response
-	var err error
-	if isForAgent {
-		res, err = c.sendLent(s)
-	} else {
-		res, err = c.sendElsewhere(s.ctx, r)
-	}
+	res, err := t.caller.sendLent(ctx, r, isForAgent)
 	if res == nil {
 		s.Close()
 		return nil, r.withOutcome(r.withAgent(err))
@@ -52,21 +42,22 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 		s.Close()
 		return res, nil
 	}
-	s.body = res.Body
-	res.Body = &lentBody{stream: s}
+	res.Body = newLentBody(r, res.Body, s)
 	return res, nil
 }
 
-// sendLent sends a request to an agent of the Client.
-func (c *caller) sendLent(s *stream) (*http.Response, error) {
-	r := s.request
-	if err := r.readJob(s.ctx); err != nil {
+// sendLent sends a request of other code.
+func (c *caller) sendLent(ctx context.Context, r *request, isForAgent bool) (*http.Response, error) {
+	if !isForAgent {
+		return c.sendElsewhere(ctx, r)
+	}
+	if err := r.readJob(ctx); err != nil {
 		return nil, err
 	}
 	if r.path == eventsPath {
-		return c.send(s.ctx, r, c.attemptEvents)
+		return c.send(ctx, r, c.attemptEvents)
 	}
-	return c.send(s.ctx, r, c.attemptLent)
+	return c.send(ctx, r, c.attemptLent)
 }
 
 // withAgent adds to an error which agent has failed, if that is not the one in the URL. http.Client names only that.
@@ -159,35 +150,3 @@ func (c *caller) agentOf(req *http.Request) (*url.URL, string) {
 	}
 	return nil, path
 }
-
-// lentBody is a stream as other code expects the body of a response. Its errors are those of package http.
-type lentBody struct {
-	*stream
-	reads sync.Mutex // held by a Read in progress
-}
-
-func (b *lentBody) Read(p []byte) (int, error) {
-	b.reads.Lock()
-	defer b.reads.Unlock()
-	n, err := b.read(p)
-	if err != nil && err != io.EOF {
-		err = b.request.withOutcome(err)
-	}
-	return n, err
-}
-
-// Close keeps the connection if little of the response is left. From Go 1.27 on, net/http does that by itself.
-func (b *lentBody) Close() error {
-	if b.reads.TryLock() { // no Read is waiting
-		end := time.AfterFunc(50*time.Millisecond, func() { b.stream.Close() })
-		io.CopyN(io.Discard, b.body, 256<<10)
-		end.Stop()
-		b.reads.Unlock()
-	}
-	err := b.body.Close()
-	b.stream.Close()
-	return err
-}
-
-// eventLimit is how long an event stream may be silent while it is read. Agents send something every 30 s.
-const eventLimit = 75 * time.Second

@@ -177,7 +177,14 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 
 // hostOf returns the host of a URL, with its port if that is not the default.
 func hostOf(u *url.URL) string {
-	return strings.TrimSuffix(strings.ToLower(u.Host), map[string]string{"http": ":80", "https": ":443"}[u.Scheme])
+	host := strings.ToLower(u.Host)
+	switch u.Scheme {
+	case "http":
+		return strings.TrimSuffix(host, ":80")
+	case "https":
+		return strings.TrimSuffix(host, ":443")
+	}
+	return host
 }
 
 const nameHint = "set TLS.ServerName or NOMAD_TLS_SERVER_NAME: Nomad's certificates are for server.<region>.nomad and client.<region>.nomad"
