@@ -175,6 +175,9 @@ func (e evidence) namedServers(pool []nomad.Member) map[string]testimony {
 // wrong address. So it takes two of these to count a server as down.
 func (e evidence) lacksLeader(region string, q inquiry) bool {
 	members := slices.DeleteFunc(e.members(region), func(m nomad.Member) bool { return m.Status == nomad.StatusLeft })
+	if len(members) == 0 { // That all have left is only gossip too.
+		members = e.members(region)
+	}
 	hasResponded := func(m nomad.Member) bool { return e.direct[m.Name].is(m) || isResponse(e.direct[m.Name].err) }
 	knowNone := 0
 	for _, m := range members {
@@ -190,13 +193,22 @@ func (e evidence) lacksLeader(region string, q inquiry) bool {
 		t := e.direct[m.Name]
 		isDown := isRefused(t.err) && !isAlive(m)
 		if knowNone > 0 {
-			isDown = isRefused(t.err) || !isAlive(m)
+			isDown = e.isClosed(t) || !isAlive(m)
 		}
 		if isDown && !hasResponded(m) {
 			down++
 		}
 	}
 	return 2*(knowNone+down) >= len(members)
+}
+
+// isClosed reports whether a connection was refused at an address that can be trusted: it was given, or it is a guess like one that was right.
+func (e evidence) isClosed(t testimony) bool {
+	isTrusted := t.isNamed
+	for _, other := range e.direct {
+		isTrusted = isTrusted || other.provesGuess
+	}
+	return isTrusted && isRefused(t.err)
 }
 
 func isAlive(m nomad.Member) bool { return m.Status == nomad.StatusAlive }

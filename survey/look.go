@@ -2,6 +2,7 @@ package survey
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"maps"
 	"slices"
@@ -171,7 +172,11 @@ func (g *gathering) gather(ctx context.Context, region string, targets []target)
 	allHeard := make(chan struct{})
 	go func() {
 		defer close(allHeard)
-		g.forEach(targets, func(t target) { g.record(t.member.Name, g.hearServer(ctx, t)) })
+		g.forEach(targets, func(server target) {
+			t := g.hearServer(ctx, server)
+			t.provesGuess = t.address == server.guess && (t.is(server.member) || isResponse(t.err))
+			g.record(server.member.Name, t)
+		})
 	}()
 	if g.patience == 0 {
 		<-allHeard
@@ -205,11 +210,12 @@ func (g *gathering) forEach(targets []target, do func(target)) {
 // hearServer asks a server at its own address.
 //
 // A named agent that is the server stands for it. But a single address may be a load balancer, which is another server with each request,
-// so then the guessed address comes first.
+// so then the guessed address comes first. A certificate that is refused there is the server's own, which a proxy does not show.
 func (g *gathering) hearServer(ctx context.Context, server target) testimony {
 	named := g.known().named
 	isNamed := server.named.isNamed
 	prefersGuess := !isNamed || len(named) == 1 && server.guess != server.named.address
+	var refused *x509.Certificate
 	if server.guess != "" && prefersGuess {
 		t := testimony{address: server.guess}
 		client, err := Direct(named[0].client, server.guess, nomad.RoleServer, server.member.Region())
@@ -221,12 +227,16 @@ func (g *gathering) hearServer(ctx context.Context, server target) testimony {
 		if !isNamed || t.is(server.member) {
 			return t
 		}
+		refused = refusedCertificate(t.err)
 	}
-	if !isNamed || !g.health {
-		return server.named
+	t := server.named
+	if isNamed && g.health {
+		t = g.hearInTime(ctx, server.named.client)
+		t.isNamed = true
 	}
-	t := g.hearInTime(ctx, server.named.client)
-	t.isNamed = true
+	if refused != nil && (t.certificate == nil || refused.NotAfter.Before(t.certificate.NotAfter)) {
+		t.certificate = refused
+	}
 	return t
 }
 

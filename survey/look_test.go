@@ -96,6 +96,11 @@ func TestLook(t *testing.T) {
 			agents: "server-3", first: "global: it is unknown who leads",
 			against: "^region global: one of its servers knows no leader, but it may be cut off, .*; server-1.global cannot be asked at the guessed address .*: no response;",
 		},
+		"only a server that is cut off can be reached, and all guessed addresses are wrong": {
+			change: func(c *nomadtest.Cluster) { listing(c.Agent("server-3"), allAlive); c.Partition("server-3") },
+			agents: "server-3", opts: []survey.Option{nowhere}, first: "global: it is unknown who leads",
+			against: "^region global: one of its servers knows no leader, but it may be cut off, .*; server-1.global cannot be asked at the guessed address .*refused;",
+		},
 		"the quorum is lost, and gossip has not noticed": {
 			change: func(c *nomadtest.Cluster) {
 				listing(c.Agent("server-1"), allAlive)
@@ -206,6 +211,19 @@ func TestLook(t *testing.T) {
 	}
 }
 
+// TestRegionThatHasLeft has a region whose servers are marked as left, as Nomad does with those that are cut off, and cannot be asked.
+func TestRegionThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu")))
+		cluster.Agent("server-2").Leave()
+		assert.Equal(t, "eu: NO LEADER", lookAt(t, cluster, "server-1", survey.WithRegions("eu")).String(), "nothing listens at its address")
+		notAsked := survey.WithAddress(func(nomad.Member) string { return "" })
+		seen := lookAt(t, cluster, "server-1", survey.WithRegions("eu"), notAsked)
+		assert.Equal(t, "eu: it is unknown who leads", seen.String())
+		assert.Error(t, seen.MayStop())
+	})
+}
+
 // TestAgentOfRegion prefers the leader, and in a region without one its last server to one of another region.
 func TestAgentOfRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -259,8 +277,15 @@ func TestExpiredCertificate(t *testing.T) {
 		}
 		return cluster.URL(m.Name)
 	})
-	for _, connects := range []bool{false, true} {
-		client, err := nomad.NewClient(nomad.WithAddress(cluster.URL("server-1")), nomad.WithTLS(nomad.TLS{SkipVerify: connects}))
+	for _, test := range []struct {
+		agent    string
+		connects bool
+	}{
+		{"server-1", false},
+		{"server-1", true},
+		{"server-3", false}, // as through a load balancer that has chosen it
+	} {
+		client, err := nomad.NewClient(nomad.WithAddress(cluster.URL(test.agent)), nomad.WithTLS(nomad.TLS{SkipVerify: test.connects}))
 		require.NoError(t, err)
 		seen, err := survey.Look(t.Context(), []*nomad.Client{client}, address, survey.WithHealth(), survey.WithTimeout(time.Hour), survey.WithPatience(time.Hour))
 		client.Close()

@@ -23,6 +23,8 @@ type testimony struct {
 	ips     []string // of a named address without a view
 	took    time.Duration
 
+	provesGuess bool // whether a server has responded at the address that is guessed for it
+
 	view        *nomad.Members
 	err         error  // why there is no view
 	isServer    bool   // whether the view is its own; a client agent passes on a server's
@@ -75,6 +77,8 @@ func (s *settings) hear(ctx context.Context, client *nomad.Client, waitsForHealt
 		t.certificate, t.took = refusedCertificate(t.err), time.Since(started)
 		return t
 	}
+	ctx, cancel := context.WithTimeout(ctx, s.timeout) // The view is worth more than the rest, which must not use up the time of the look.
+	defer cancel()
 	t.leader, t.knowsLeader = knownLeader(ctx, client) // It needs no token, and a server without a leader may refuse a valid one.
 	t.certificate = certificateOf(ctx, client)
 	if s.self {

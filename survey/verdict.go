@@ -53,7 +53,7 @@ func (c serverCase) isReplaced() bool { return c.isAnother() && c.said.isAt(c.me
 
 // isDown reports whether it is missed by its leader, or by a region without one, and shows no sign of life at its address.
 func (c serverCase) isDown() bool {
-	isMissed := c.standing == silent || c.hasLeader == No && isRefused(c.said.err)
+	isMissed := c.standing == silent || c.hasLeader == No && c.evidence.isClosed(c.said)
 	return isMissed && !c.runs() && c.said.certificate == nil
 }
 
