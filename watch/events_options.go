@@ -28,7 +28,9 @@ type EventOptions struct {
 	// a namespace, such as nodes, are reported in any case.
 	//
 	// With "*", Events also follows the list of namespaces, on a second connection. When one is created, it
-	// opens the stream again and reports a Gap. Since Nomad 1.9.6, "*" requires a token with rights in every namespace.
+	// opens the stream again and reports a Gap. Since Nomad 1.9.6, "*" requires a token with rights in every namespace. If a load balancer or a
+	// client agent takes the stream to a server that is seconds behind, and the list to another one, a namespace from those seconds can be
+	// missing until the stream is opened again.
 	Namespace string
 
 	// MaxFrameSize is how many bytes the events of a single write may have together. Larger ones are skipped and reported as a Gap. Events

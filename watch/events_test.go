@@ -350,6 +350,40 @@ func TestEventsOfLaterNamespaces(t *testing.T) {
 	}
 }
 
+// TestEventsFromAServerThatLags gets the list of namespaces from a server that then crashes, and the stream from one that does not have them all yet.
+func TestEventsFromAServerThatLags(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.AddNamespace("later")
+		cluster.Agent("server-1").Inject(func(http.ResponseWriter, *http.Request, http.HandlerFunc) {
+			go cluster.Agent("server-1").Stop()
+			panic(http.ErrAbortHandler)
+		}, onStream)
+		caughtUp := time.Now().Add(20 * time.Second)
+		cluster.Agent("server-2").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			isBlocking := r.FormValue("index") != "" && r.FormValue("index") != "0"
+			if isBlocking || time.Now().After(caughtUp) {
+				time.Sleep(time.Until(caughtUp))
+				next(w, r)
+				return
+			}
+			w.Header().Set("X-Nomad-Index", "1")
+			fmt.Fprint(w, `[{"Name":"default","CreateIndex":1}]`)
+		}, nomadtest.On("/v1/namespaces"))
+		r := recordEvents(t, cluster.Client("server-1", nomad.WithAddresses(cluster.URL("server-1"), cluster.URL("server-2"))), jobsOfAll)
+		r.expect(t, "gap")
+		assert.ErrorContains(t, r.expectAfter(t, 2*time.Minute, "gap")[0].Err, "namespace")
+	})
+}
+
+// TestEventsWithAShortTimeout has a Client whose time limit is shorter than a blocking query for namespaces.
+func TestEventsWithAShortTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := nomadtest.New(t).Client("server-1", nomad.WithTimeout(2*time.Second))
+		recordEvents(t, client, jobsOfAll).expectAfter(t, 5*time.Minute, "gap")
+	})
+}
+
 func TestEventsWithoutNamespaceList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t)
