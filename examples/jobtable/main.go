@@ -59,6 +59,7 @@ func (t *table) run(ctx context.Context, client *nomad.Client, resync time.Durat
 func (t *table) follow(ctx context.Context, client *nomad.Client) error {
 	opts := watch.EventOptions{Topics: map[string][]string{"Job": nil}, Namespace: "*"}
 	for event, err := range watch.Events(ctx, client, opts) {
+		_, isInTable := t.jobs[event.Namespace+"/"+event.Key]
 		switch {
 		case err != nil:
 		case event.Kind == watch.Gap:
@@ -66,6 +67,7 @@ func (t *table) follow(ctx context.Context, client *nomad.Client) error {
 		case event.Kind != watch.Change:
 			log.Print(event) // an outage, or its end
 		case event.Index < t.listed: // the list is newer
+		case event.Index == t.listed && !isInTable: // a purge, which looks like a stop before Nomad 1.11.3
 		case event.Deleted:
 			t.remove(event.Namespace + "/" + event.Key)
 		default:

@@ -56,7 +56,8 @@ func TestTable(t *testing.T) {
 			j.change("default", "db", false)
 			j.change("default", "web", true)
 		}},
-		"a purge has no event": {"1.6.3", 2 * time.Minute, func(j *jobs, _ *nomadtest.Agent) { j.change("default", "web", true) }},
+		"a purge has no event":      {"1.6.3", 2 * time.Minute, func(j *jobs, _ *nomadtest.Agent) { j.change("default", "web", true) }},
+		"a purge looks like a stop": {"1.9.7", 2 * time.Minute, func(j *jobs, _ *nomadtest.Agent) { j.change("default", "web", true) }},
 		"a namespace is created": {"1.11.3", time.Hour, func(j *jobs, _ *nomadtest.Agent) {
 			j.cluster.AddNamespace("prod")
 			j.change("prod", "web", false)
