@@ -218,6 +218,9 @@ func (c *comparison) compareValues(nodes []node, path string) {
 
 // isSame reports whether two values of a setting mean the same, or cannot be compared because one is redacted.
 func (c *comparison) isSame(path string, a, b reflect.Value) bool {
+	if differInSecrets(a, b) {
+		return false
+	}
 	meaningA, hasA := meaningOf(path, a)
 	meaningB, hasB := meaningOf(path, b)
 	if hasA && hasB && meaningA == meaningB {
@@ -238,6 +241,34 @@ func (c *comparison) isSame(path string, a, b reflect.Value) bool {
 	}
 	const here, loopback = "localhost", "127.0.0.1" // Versions write the address of Consul on the same machine differently.
 	return strings.Replace(plainA, here, loopback, 1) == strings.Replace(plainB, here, loopback, 1)
+}
+
+// differInSecrets reports whether two lists differ in what is not printed of them, such as the tags of a go-discover expression.
+func differInSecrets(a, b reflect.Value) bool {
+	secretsA, secretsB := secretsIn(a), secretsIn(b)
+	isRedacted := strings.Contains(strings.Join(slices.Concat(secretsA, secretsB), " "), show.Mark)
+	return !isRedacted && !slices.Equal(secretsA, secretsB)
+}
+
+// secretsIn returns the elements of a list that are not printed as they are. Arguments have an order, and addresses have none.
+func secretsIn(v reflect.Value) (secrets []string) {
+	if !v.IsValid() {
+		return nil
+	}
+	switch list := v.Interface().(type) {
+	case []secret.Secret:
+		for _, argument := range list {
+			secrets = append(secrets, argument.Reveal())
+		}
+	case []Endpoint:
+		for _, address := range list {
+			if strings.Contains(address.String(), show.Mark) {
+				secrets = append(secrets, strings.Join(setOf(strings.Fields(address.Reveal())), " "))
+			}
+		}
+		secrets = setOf(secrets)
+	}
+	return secrets
 }
 
 // plain returns a value with its secrets.

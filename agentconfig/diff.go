@@ -22,7 +22,8 @@ func (d Difference) String() string { return fmt.Sprintf("%s: %q -> %q", show.Li
 // Values that mean the same are no difference: the log levels info and INFO, the sizes 100GB and 100gb, a folder with and without a slash at the
 // end, a list in another order, and for common settings such as Server.RaftMultiplier the default and no value.
 //
-// A secret is "<redacted>", or empty if it is not set. A secret that was redacted, by the agent or in JSON, cannot be compared.
+// A secret is "<redacted>", or empty if it is not set. A secret that was redacted, by the agent or in JSON, cannot be compared. Other
+// secrets are compared, such as the settings of a go-discover expression, so both values of a Difference can have the same text.
 //
 // The blocks of a list, such as Consuls, are compared with those of the same name, or by their position if they have no names. Lists of other
 // values are compared as a whole. A block that only one configuration has is compared with an empty block. Values that belong to one agent,

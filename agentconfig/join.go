@@ -19,7 +19,7 @@ func joinEachOther(setting string, configs []*Config, values []reflect.Value) bo
 	}
 	lists := make([][]string, len(values))
 	for i, v := range values {
-		if !v.IsValid() || v.Type() != reflect.TypeFor[[]Endpoint]() {
+		if !v.IsValid() || v.Type() != reflect.TypeFor[[]Endpoint]() || differInSecrets(v, values[0]) {
 			return false
 		}
 		lists[i] = joinSet(setting, v.Interface().([]Endpoint))

@@ -36,6 +36,9 @@ func TestDiffOfMeanings(t *testing.T) {
 		{"Files", `["a","b"]`, `["a","b"]`, `["b","a"]`},
 		{"Client.Reserved.ReservedPorts", `"22,80"`, `"80, 22"`, `"22"`},
 		{"Server.ServerJoin.RetryJoin", `["a","b"]`, `["B:4648","a"]`, `["a","b:5648"]`},
+		{"Server.ServerJoin.RetryJoin", `["a","provider=aws tag_value=prod"]`, `["provider=aws  tag_value=prod","a"]`, `["a","provider=aws tag_value=test"]`},
+		{"Server.ServerJoin.RetryJoin", `["a","provider=aws tag_value=prod"]`, `["provider=aws <redacted>","a"]`, `["a","provider=gce <redacted>"]`},
+		{"Plugins", `[{"Args":["-a","1"]}]`, `[{"Args":["<redacted>","<redacted>"]}]`, `[{"Args":["-a","2"]}]`},
 		{"Server.RaftMultiplier", `null`, `1`, `0`},
 		{"Server.JobGCThreshold", `""`, `"240m"`, `"1h"`},
 		{"Server.MaxHeartbeatsPerSecond", `0`, `50.0`, `5`},
@@ -72,8 +75,9 @@ func TestDriftsOfJoins(t *testing.T) {
 		"b c, a c, a c":                          true,
 		"nomad.example.com, nomad.example.com, ": true,
 		"10.0.0.1, 10.0.0.1, ":                   true,
-		"10.0.0.1 10.0.0.3, 10.0.0.2 10.0.0.3, 10.0.0.1 10.0.0.2": true,
-		"provider=aws, provider=gce":                              true,
+		"10.0.0.1 10.0.0.3, 10.0.0.2 10.0.0.3, 10.0.0.1 10.0.0.2":    true,
+		"provider=aws;tag=a, provider=aws;tag=a, provider=aws;tag=b": true,
+		"provider=aws, provider=gce":                                 true,
 	} {
 		configs := map[string]*Config{}
 		for i, list := range strings.Split(lists, ",") {
