@@ -41,7 +41,7 @@ var (
 	secretWords = strings.Fields(`token secret password passwd passphrase credential encrypt apikey api_key api-key accesskey access_key access-key
 		privatekey private_key private-key sshkey ssh_key ssh-key`)
 	secretEnds  = strings.Fields("driver_cfg args env auth authorization pass pwd leaderacl")
-	secretNames = `(?i:(?:` + strings.Join(secretWords, "|") + `)[\w.-]*|(?:\b|_)(?:` + strings.Join(secretEnds, "|") + `))`
+	secretNames = `(?i:(?:` + strings.Join(secretWords, "|") + `)[\w.-]*|(?:\b|_)(?:` + strings.Join(secretEnds, "|") + `)|(?-i:Auth|Authorization|Pass|Pwd))`
 )
 
 // mayHaveSecretName saves the time of regular expressions, which are a hundred times slower, for most texts. The text is in lower case.
@@ -60,12 +60,12 @@ const (
 
 var (
 	secretName = regexp.MustCompile(secretNames + `$`)
-	// secretField is a field with such a name, as in token=…, args=["…"] and "secret_id":"…".
-	secretField = regexp.MustCompile(`(` + secretNames + `(?:=|\\*"\s*:\s*))(` + quoted + `|` + escaped + `|\[(?:` + quoted + `|[^\]"])*\]|[^\s,;&}\]]+)`)
+	// secretField is a field with such a name, as in token=…, args=["…"], password = "…", "secret_id":"…" and {Password:…}.
+	secretField = regexp.MustCompile(`(` + secretNames + `(?:=| = |\\*["']\s*:\s*|:))(` + quoted + `|` + escaped + `|'[^']*'|\[(?:` + quoted + `|[^\]"])*\]|[^\s,;&}\]]+)`)
 	// lineOfValue is a line of a field's value that has several, maybe behind what journalctl puts before it. They follow a line such as "args=".
 	lineOfValue = regexp.MustCompile(`^(?:[^\]]*\]:)?\s+\|`)
 	// query is a word with the query of a URL.
-	query = regexp.MustCompile(`([^\s"'=?]*)\?[\w.%-]+=(?:[^\s"'\\]|\\[^"])*`)
+	query = regexp.MustCompile(`([^\s"'=?]*)\?((?:[^\s"'\\]|\\[^"])+)`)
 	// login is a user and a password before a host, without a scheme.
 	login = regexp.MustCompile(`[\w.%+-]+:[^\s"'/:<][^\s"'<]*@([\w.\[-]+)`)
 )
@@ -77,7 +77,7 @@ var secretForms = []struct {
 }{
 	{[]string{"final config: "}, regexp.MustCompile(`(final config: ).*`)}, // of a task's templates, with their text
 	{[]string{"authorization"}, regexp.MustCompile(`(?i)(authorization\W{1,6}(?:bearer|basic) )[^\s"\\]+`)},
-	{[]string{"passw", "-token ", "-secret "}, regexp.MustCompile(`(?i)(passw(?:or)?d: |-(?:passw(?:or)?d|token|secret) )[^\s"\\]+`)},
+	{[]string{"passw", "-token", "-secret "}, regexp.MustCompile(`(?i)(passw(?:or)?d: |\bx-\w+-token: |-(?:passw(?:or)?d|token|secret) )[^\s"\\]+`)},
 	{[]string{"eyj"}, regexp.MustCompile(`()\beyJ[\w-]+\.[\w-]+\.[\w-]+`)},            // a JSON Web Token
 	{[]string{"hvs.", "hvb.", "hvr."}, regexp.MustCompile(`()\bhv[sbr]\.[\w-]{20,}`)}, // a token of Vault
 	{[]string{"private key-----"}, regexp.MustCompile(`(?s)(PRIVATE KEY-----).+`)},
@@ -102,7 +102,8 @@ func (r redactor) text(text string) string {
 	}
 	if strings.Contains(text, "?") {
 		text = replace(query, text, func(match []string) string {
-			if strings.HasPrefix(match[1], "/v1/") { // a request to the agent, whose secrets have telling names
+			isURL := strings.Contains(match[1], "://") || strings.Contains(match[2], "=")
+			if !isURL || strings.HasPrefix(match[1], "/v1/") { // a request to the agent, whose secrets have telling names
 				return match[0]
 			}
 			return match[1] + "?" + show.Mark
@@ -118,7 +119,8 @@ func (r redactor) text(text string) string {
 		return text
 	}
 	return replace(secretField, text, func(match []string) string {
-		if isHarmless(strings.Trim(match[2], `"\`)) {
+		isSourceLine := strings.HasSuffix(match[1], ".go:")
+		if isSourceLine || isHarmless(strings.Trim(match[2], `"'\`)) {
 			return match[0]
 		}
 		return match[1] + show.Mark
