@@ -51,9 +51,25 @@ type baselineFile struct {
 	notes []string // about names that are no settings
 }
 
+// exactIntegers decodes an integer as an int64, because a float64 would round a large one.
+var exactIntegers = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(func(decoder *jsontext.Decoder, value *any) error {
+	if decoder.PeekKind() != '0' {
+		return errors.ErrUnsupported // which has it decoded as usual
+	}
+	token, err := decoder.ReadToken()
+	if err != nil {
+		return err
+	}
+	*value, err = strconv.ParseInt(token.String(), 10, 64)
+	if err != nil {
+		*value, err = strconv.ParseFloat(token.String(), 64)
+	}
+	return err
+}))
+
 func (f *baselineFile) read() (baseline, error) {
 	var root any
-	err := jsonv2.Unmarshal(f.text, &root, jsontext.AllowInvalidUTF8(true))
+	err := jsonv2.Unmarshal(f.text, &root, jsontext.AllowInvalidUTF8(true), exactIntegers)
 	if mistake, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
 		return nil, fmt.Errorf("%s is not a file of -write: line %d: %w", f.path, f.lineAt(mistake.ByteOffset), mistake.Err)
 	} else if err != nil {
@@ -136,7 +152,7 @@ func otherForm(value any) any {
 				return at
 			}
 		}
-	case float64, bool:
+	case int64, float64, bool:
 		text, _ := json.Marshal(value)
 		return string(text)
 	}
