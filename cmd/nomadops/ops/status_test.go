@@ -327,3 +327,28 @@ func TestWatchShortSilence(t *testing.T) {
 			`\S+ global: server-1 leads, 1 more can fail safely\n\S+ server-3.global is well again$`)
 	})
 }
+
+// TestWaitForTheAgent has the only agent fail for a minute, as it or a proxy in front of it does during a restart.
+func TestWaitForTheAgent(t *testing.T) {
+	for name, fault := range map[string]nomadtest.Fault{
+		"it hangs":      nomadtest.Stall(),
+		"a reset":       nomadtest.Reset(),
+		"a cut body":    nomadtest.Truncate(10),
+		"no backend":    nomadtest.Status(502, "<html>Bad Gateway</html>"),
+		"too many":      nomadtest.Status(429, "Your IP is issuing too many concurrent connections"),
+		"no servers":    nomadtest.Status(500, "no servers"),
+		"no leader":     nomadtest.Status(500, "No cluster leader"),
+		"a dead server": nomadtest.Status(500, "rpc error: EOF"),
+		"an error":      nomadtest.Status(500, "Internal Server Error"),
+		"no route":      nomadtest.Status(404, "404 page not found"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
+				agent.Inject(fault, nomadtest.For(time.Minute))
+				got := run(t, agent, "status", "-wait", "5m")
+				assert.Zero(t, got.code, got.log)
+			})
+		})
+	}
+}

@@ -20,7 +20,7 @@ func (c *call) wait(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		isLasting := err != nil && !errors.Is(err, nomad.ErrUnavailable)
+		isLasting := err != nil && !mayPass(err)
 		why := ""
 		if err != nil {
 			why = reason(err)
@@ -48,6 +48,12 @@ func (c *call) wait(ctx context.Context) error {
 		}
 		wasLasting = isLasting
 	}
+}
+
+// mayPass reports whether waiting can mend the failure of a look. While its agent restarts, a proxy can respond with any status.
+func mayPass(err error) bool {
+	_, isResponse := errors.AsType[*nomad.APIError](err)
+	return errors.Is(err, nomad.ErrUnavailable) || isResponse && !errors.Is(err, nomad.ErrPermissionDenied)
 }
 
 // isRefusedByLeader reports whether one of the reasons against stopping a server is that a region refuses the ACL token.
