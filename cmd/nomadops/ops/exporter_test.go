@@ -269,3 +269,26 @@ func TestScrapersWithOtherLimits(t *testing.T) {
 		patient.Wait()
 	})
 }
+
+// TestMetricsThatWereNotSeen has a server that knows its leader and does not report its health, and then no server that can be asked.
+func TestMetricsThatWereNotSeen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		cluster.Agent("server-2").Inject(nomadtest.Stall(), nomadtest.On("/v1/agent/health"))
+		has(t, runAs(t, "nomadops", "exporter", "-once", "-address", addresses(cluster)).out, map[string]float64{
+			`nomad_server_up{region="global",server="server-2.global"}`: 1, `nomad_server_healthy{region="global",server="server-2.global"}`: -1,
+		})
+		has(t, run(t, cluster.Agent("client-1"), "exporter", "-once").out, map[string]float64{`nomad_up`: 1, `nomad_cluster_disagreements`: -1})
+	})
+}
+
+// TestMetricsOfASlowAgent has one agent at -address, which does not report about itself. That leaves time for the rest.
+func TestMetricsOfASlowAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
+		agent.Inject(nomadtest.Stall(), nomadtest.On("/v1/agent/self"))
+		has(t, run(t, agent, "exporter", "-once").out, map[string]float64{
+			`nomad_region_failure_tolerance{region="global"}`: 1, `nomad_region_nodes_down{region="global"}`: 0,
+		})
+	})
+}

@@ -53,7 +53,9 @@ func (c *call) measure(ctx context.Context, limit time.Duration) *metrics {
 		return m
 	}
 	m.members(slices.DeleteFunc(slices.Clone(cluster.Report.Members), c.elsewhere))
-	m.set("nomad_cluster_disagreements", float64(len(cluster.Report.Disagreements)))
+	if slices.ContainsFunc(cluster.Report.Servers, func(s survey.Server) bool { return s.Sees > 0 }) {
+		m.set("nomad_cluster_disagreements", float64(len(cluster.Report.Disagreements)))
+	}
 	said := responsesOf(cluster.Report)
 	for _, r := range cluster.Regions {
 		m.region(r, cluster.Report)
@@ -139,7 +141,7 @@ func (m *metrics) server(r *survey.Region, s survey.RegionServer, said survey.Se
 		return
 	}
 	m.set("nomad_server_response_duration_seconds", said.Duration.Seconds(), labels...)
-	if said.Health != nil || said.Sees > 0 { // One without a leader needs its time to say so.
+	if said.Health != nil || said.Sees > 0 && said.Leader == "" { // One without a leader needs its time to say so.
 		m.set("nomad_server_healthy", number(said.Healthy()), labels...)
 	}
 	switch {
