@@ -78,7 +78,8 @@ func printLogs(ctx context.Context, c *call) error {
 	if ctx.Err() == nil && !slices.Contains(failed, nil) {
 		return cli.Exit("", 2)
 	}
-	return failure(p.incomplete || p.left != 0 && slices.ContainsFunc(sources, func(s *source) bool { return s.inOutage }))
+	lacksEntries := func(s *source) bool { return !s.unfilled.IsZero() || s.inOutage && p.left != 0 }
+	return failure(p.incomplete || slices.ContainsFunc(sources, lacksEntries))
 }
 
 // logRoutes returns the routes to the agents whose logs are wanted.
@@ -159,6 +160,7 @@ type source struct {
 	next    watch.LogEvent // of them, for merge
 
 	offset   time.Duration // of its clock, if that is wrong
+	unfilled time.Time     // the beginning of the first gap that can be filled when the agent has been upgraded; zero if there is none
 	inOutage bool
 	matched  bool // by -grep, the last entry
 }
@@ -223,14 +225,20 @@ func (s *source) print(ctx context.Context, since time.Time) error {
 
 // reportMissing reports what the stored log lacks.
 func (s *source) reportMissing(synced watch.LogEvent, level nomad.LogLevel) {
-	mayBeMissing := func(why string) {
-		event := watch.LogEvent{Kind: watch.Synced, Since: synced.Since, Err: errors.New(why)}
-		s.printer.problem(s.agent.name, event.String())
+	mayBeMissing := func(why string) string {
+		return watch.LogEvent{Kind: watch.Synced, Since: synced.Since, Err: errors.New(why)}.String()
 	}
-	if synced.Err != nil {
-		mayBeMissing(brief(synced.Err))
-	} else if note := beginningNote(synced); note != "" {
-		s.printer.note(s.agent.name, note)
+	switch {
+	case errors.Is(synced.Err, nomad.ErrUnsupported):
+		s.unfilled = cmp.Or(s.unfilled, synced.Since)
+		s.printer.note(s.agent.name, mayBeMissing(brief(synced.Err)))
+	case synced.Err != nil:
+		s.printer.problem(s.agent.name, mayBeMissing(brief(synced.Err)))
+	case !s.unfilled.IsZero() && synced.Since.Equal(s.unfilled):
+		s.unfilled = time.Time{}
+		s.printer.note(s.agent.name, "the entries since "+synced.Since.Format(time.RFC3339)+" are no longer missing")
+	case beginningNote(synced) != "":
+		s.printer.note(s.agent.name, beginningNote(synced))
 	}
 	stored := nomad.LevelInfo // unless the agent says otherwise
 	if s.agent.self != nil {
@@ -239,7 +247,7 @@ func (s *source) reportMissing(synced watch.LogEvent, level nomad.LogLevel) {
 		}
 	}
 	if !synced.Since.IsZero() && !stored.Includes(level) {
-		mayBeMissing("by its log_level it stores only " + string(stored) + " and above")
+		s.printer.problem(s.agent.name, mayBeMissing("by its log_level it stores only "+string(stored)+" and above"))
 	}
 }
 

@@ -414,3 +414,29 @@ func TestHungJournal(t *testing.T) {
 		assert.Less(t, time.Since(started), 130*time.Second)
 	})
 }
+
+// TestLogsThroughAnUpgrade has an agent that cannot send its stored log until it restarts for the second time. Then nothing is missing.
+func TestLogsThroughAnUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.LogFile()).Agent("server-1")
+		time.Sleep(time.Hour)
+		tooOld := agent.Inject(nomadtest.Status(404, ""), nomadtest.On("monitor/export"))
+		restart := func(message string) {
+			agent.Log("info", "nomad", "it stops")
+			time.Sleep(time.Second)
+			agent.Stop()
+			time.Sleep(3 * time.Second)
+			agent.Log("info", "nomad", message)
+			agent.Start()
+			time.Sleep(30 * time.Second)
+		}
+		got := follow(t, func() {
+			restart("in the first gap")
+			tooOld.Remove()
+			restart("in the second gap")
+		}, "nomadops", "logs", "-address", agent.URL())
+		assert.Zero(t, got.code, got.log)
+		matches(t, got.out, "in the first gap$", "in the second gap$")
+		matches(t, got.log, "may be missing: ", "server-1.global: the entries since .* are no longer missing$")
+	})
+}
