@@ -198,7 +198,9 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 	if !r.endless && !checks.Stop() { // what has begun to arrive is read to its end
 		waiting().end()
 	}
-	endWith(res, end)
+	if res == nil {
+		end(nil)
+	}
 	if errors.Is(err, ErrUnavailable) {
 		a.failed.Store(true)
 	}

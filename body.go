@@ -2,7 +2,6 @@ package nomad
 
 import (
 	"bytes"
-	"context"
 	"io"
 	"net/http"
 	"sync"
@@ -79,27 +78,4 @@ func (b *heldBody) Close() error {
 		b.buffer = nil
 	}
 	return nil
-}
-
-// endWith ends the context of an attempt when its response is closed, or at once if there is nothing left to read.
-func endWith(res *http.Response, end context.CancelCauseFunc) {
-	if res == nil {
-		end(nil)
-		return
-	}
-	if _, isHeld := res.Body.(*heldBody); isHeld {
-		end(nil)
-	} else if res.StatusCode != http.StatusSwitchingProtocols { // whose body is the connection
-		res.Body = &endingBody{res.Body, end}
-	}
-}
-
-type endingBody struct {
-	io.ReadCloser
-	end context.CancelCauseFunc
-}
-
-func (b *endingBody) Close() error {
-	defer b.end(nil)
-	return b.ReadCloser.Close()
 }

@@ -40,7 +40,9 @@ func (l *leaders) send(ctx context.Context, t *transport, r *request, send attem
 		drop(res)
 		return nil, &cause{err: errNewLeader}
 	}
-	endWith(res, end)
+	if res == nil {
+		end(nil)
+	}
 	return res, err
 }
 

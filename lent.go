@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
@@ -16,19 +19,27 @@ type lentTransport struct{ caller *caller }
 
 // RoundTrip sends a request, again if need be.
 func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error) {
-	r, isForAgent := t.caller.newLentRequest(original)
+	c := t.caller
+	r, isForAgent := c.newLentRequest(original)
 	defer r.upload.end()
-	ctx := original.Context()
-	r.setDeadline(ctx)
-	s := newLentStream(ctx, r)
-	if s != nil {
-		ctx = s.ctx
+	silence := time.Duration(0) // no limit
+	if r.path == eventsPath {
+		silence = eventLimit
 	}
+	// Each request needs a context of its own: after a lost connection, net/http leaves something in the one that it was given.
+	s := newStream(original.Context(), r, silence)
+	r.setDeadline(original.Context())
 	if r.isBlocking {
-		s.endAfter(r.settings.timeout + r.wait)
+		s.endAfter(c.timeout + r.wait)
 		defer s.start.Stop()
 	}
-	res, err := t.caller.sendLent(ctx, r, isForAgent)
+	var res *http.Response
+	var err error
+	if isForAgent {
+		res, err = c.sendLent(s)
+	} else {
+		res, err = c.sendElsewhere(s.ctx, r)
+	}
 	if res == nil {
 		s.Close()
 		return nil, r.withOutcome(r.withAgent(err))
@@ -42,22 +53,21 @@ func (t *lentTransport) RoundTrip(original *http.Request) (*http.Response, error
 		s.Close()
 		return res, nil
 	}
-	res.Body = newLentBody(r, res.Body, s)
+	s.body = res.Body
+	res.Body = &lentBody{stream: s}
 	return res, nil
 }
 
-// sendLent sends a request of other code.
-func (c *caller) sendLent(ctx context.Context, r *request, isForAgent bool) (*http.Response, error) {
-	if !isForAgent {
-		return c.sendElsewhere(ctx, r)
-	}
-	if err := r.readJob(ctx); err != nil {
+// sendLent sends a request to an agent of the Client.
+func (c *caller) sendLent(s *stream) (*http.Response, error) {
+	r := s.request
+	if err := r.readJob(s.ctx); err != nil {
 		return nil, err
 	}
 	if r.path == eventsPath {
-		return c.send(ctx, r, c.attemptEvents)
+		return c.send(s.ctx, r, c.attemptEvents)
 	}
-	return c.send(ctx, r, c.attemptLent)
+	return c.send(s.ctx, r, c.attemptLent)
 }
 
 // withAgent adds to an error which agent has failed, if that is not the one in the URL. http.Client names only that.
@@ -150,3 +160,35 @@ func (c *caller) agentOf(req *http.Request) (*url.URL, string) {
 	}
 	return nil, path
 }
+
+// lentBody is a stream as other code expects the body of a response. Its errors are those of package http.
+type lentBody struct {
+	*stream
+	reads sync.Mutex // held by a Read in progress
+}
+
+func (b *lentBody) Read(p []byte) (int, error) {
+	b.reads.Lock()
+	defer b.reads.Unlock()
+	n, err := b.read(p)
+	if err != nil && err != io.EOF {
+		err = b.request.withOutcome(err)
+	}
+	return n, err
+}
+
+// Close keeps the connection if little of the response is left. From Go 1.27 on, net/http does that by itself.
+func (b *lentBody) Close() error {
+	if b.reads.TryLock() { // no Read is waiting
+		end := time.AfterFunc(50*time.Millisecond, func() { b.stream.Close() })
+		io.CopyN(io.Discard, b.body, 256<<10)
+		end.Stop()
+		b.reads.Unlock()
+	}
+	err := b.body.Close()
+	b.stream.Close()
+	return err
+}
+
+// eventLimit is how long an event stream may be silent while it is read. Agents send something every 30 s.
+const eventLimit = 75 * time.Second

@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/http"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -20,6 +22,9 @@ import (
 // TestMemoryOfResponses sends documents below the limit whose values take much more memory than their JSON: as many as fit, and fewer, down to those that are
 // accepted. A call allocates at most ten times the limit, garbage included.
 func TestMemoryOfResponses(t *testing.T) {
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		t.Skip("the race detector allocates too, and empties pools")
+	}
 	const limit = 1 << 20
 	members := func(ctx context.Context, c *nomad.Client) error { _, err := c.Agent.Members(ctx); return err }
 	self := func(ctx context.Context, c *nomad.Client) error { _, err := c.Agent.Self(ctx); return err }

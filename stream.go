@@ -114,11 +114,8 @@ func (s *stream) error(err error) error {
 // closed is why a stream has ended that was closed.
 var closed = &cause{err: ErrClosed}
 
-// Close ends the stream and its connection. It can be called from another goroutine, again, and on nil.
+// Close ends the stream and its connection. It can be called from another goroutine, and again.
 func (s *stream) Close() error {
-	if s == nil {
-		return nil
-	}
 	s.cancel(closed) // first, so that a Read in progress fails with it
 	s.arrived()
 	if s.start != nil {
