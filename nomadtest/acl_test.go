@@ -236,3 +236,18 @@ func TestNamesOfMembers(t *testing.T) {
 	dotted := cluster.AddServer("server-2.global", nomadtest.Region("us"))
 	assert.Same(t, dotted, cluster.Agent("server-2.global"), "the name of an agent comes first")
 }
+
+func TestOwnToken(t *testing.T) {
+	const local = "11111111-2222-3333-4444-555555555555"
+	cluster := start(t, nomadtest.ACLs(), nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu"), nomadtest.Token(local, "node:read")))
+	var own struct{ Policies []string }
+	ask := func(path, region, token string, into any) error {
+		return errOf(cluster.Client("server-1", nomad.WithRegion(region), nomad.WithToken(token)).Do(t.Context(), &nomad.Request{Path: path}, into))
+	}
+	require.NoError(t, ask("/v1/acl/token/self", "eu", local, &own))
+	assert.Equal(t, []string{"node-read"}, own.Policies)
+	assert.NoError(t, ask("/v1/nodes", "eu", local, nil), "the region of a request checks its token")
+	assert.ErrorIs(t, ask("/v1/nodes", "global", local, nil), nomad.ErrPermissionDenied)
+	assert.ErrorIs(t, ask("/v1/acl/token/self", "global", local, nil), nomad.ErrPermissionDenied)
+	assert.ErrorIs(t, ask("/v1/acl/token/self", "global", nomadtest.ExpiredToken, nil), nomad.ErrInvalidToken)
+}

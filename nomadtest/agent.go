@@ -3,6 +3,7 @@ package nomadtest
 import (
 	"crypto/tls"
 	"fmt"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -28,6 +29,7 @@ type Agent struct {
 	lifecycle    sync.Mutex // held while the agent is started or stopped, before mu
 	httpServer   *http.Server
 	socketServer *http.Server
+	portClaim    net.PacketConn // see claimPort; nil on a network in memory
 }
 
 // Format prints the agent's name and address, for every verb.

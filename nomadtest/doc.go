@@ -17,7 +17,7 @@
 //
 //   - /v1/jobs, /v1/jobs/statuses, /v1/allocations, /v1/evaluations, /v1/deployments, /v1/services, /v1/vars, /v1/plugins,
 //     /v1/volumes and /v1/scaling/policies: empty lists
-//   - /v1/job/: 404
+//   - /v1/job/: 404, but empty lists for the allocations, evaluations and deployments of any job
 //   - /v1/namespaces and /v1/namespace/: the namespace default, and those of Cluster.AddNamespace
 //   - /v1/operator/raft/configuration and /v1/operator/autopilot/health: the servers
 //   - /v1/operator/scheduler/configuration and /v1/operator/autopilot/configuration: their defaults
@@ -26,14 +26,15 @@
 //     Node node:read
 //   - /v1/client/fs/: what a test has injected for it into a node
 //   - /v1/operator/license: 204
+//   - /v1/acl/token/self: the token of the request
 //   - /v1/acl/policies, /v1/acl/tokens and /v1/acl/roles: 400 without ACLs
 //
 // To other requests, and to those that would change jobs, nodes and the like, agents respond with 501 and a message that says
 // how to give them a response: with Agent.Inject.
 //
-// The option Version selects the version of Nomad that is imitated. Endpoints and messages are the same as in that version. The
-// configuration that its agents report comes from a recorded version: from this one, from another one of its series, such as
-// 1.9, or else from the last one before it.
+// The option Version selects the version of Nomad that is imitated. It has the endpoints of that version, and its errors mean
+// the same. Test errors with errors.Is: their wording can differ from Nomad's. The configuration that its agents report comes from a
+// recorded version: from this one, from another one of its series, such as 1.9, or else from the last one before it.
 //
 // If a test has failed, New logs the requests that failed and the last lines of the agents' logs. Programs use
 // NewCluster and Cluster.Close.

@@ -1,373 +1,130 @@
 package nomadtest
 
 import (
-	"encoding/base64"
-	"encoding/json"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 )
 
-// Agents write the keys of an object in alphabetical order, as package json does.
+// endpoints has one row for each path that agents respond to. A path that ends in a slash handles everything below it.
+var endpoints = map[string]endpoint{
+	"/v1/agent/members":           {serve: (*machine).serveMembers},
+	"/v1/agent/servers":           {serve: (*machine).serveServers, takes: readsAndWrites, role: clientRole},
+	"/v1/agent/self":              {serve: (*machine).serveSelf, need: agentRead, how: resolved},
+	"/v1/agent/join":              {serve: (*machine).serveJoin, takes: writes, role: serverRole},
+	"/v1/agent/force-leave":       {serve: (*machine).serveForceLeave, takes: writes, role: serverRole, need: agentWrite, how: helped},
+	"/v1/agent/host":              {stream: (*machine).streamHost, need: agentRead, how: resolved},
+	"/v1/agent/schedulers":        {serve: (*machine).serveSchedulers, role: schedulerRole, need: agentRead, how: helped},
+	"/v1/agent/schedulers/config": {serve: (*machine).serveSchedulersConfig, takes: readsAndWrites, role: schedulerRole, need: agentRead, how: helped},
+	"/v1/agent/reload":            {serve: (*machine).serveReload, takes: writes, need: agentWrite, how: resolved, since: "2.0.3"},
+	"/v1/agent/keyring/":          {serve: (*machine).serveKeyring, takes: anyMethod, role: serverRole, need: agentWrite, how: helped, below: keyringOperations},
+	"/v1/agent/health":            {stream: (*machine).streamHealth},
+	"/v1/agent/monitor":           {stream: (*machine).streamMonitor, takes: anyMethod},
+	"/v1/agent/monitor/export":    {stream: (*machine).streamExport, takes: anyMethod, since: "1.10.4"},
+	"/v1/agent/pprof/":            {stream: (*machine).serveProfile, takes: anyMethod, below: profileNames},
+	"/v1/status/leader":           {serve: (*machine).serveLeader},
+	"/v1/status/peers":            {serve: (*machine).servePeers},
+	"/v1/regions":                 {serve: (*machine).serveRegions},
+	"/v1/nodes":                   {serve: (*machine).serveNodes},
+	"/v1/node/":                   {serve: (*machine).serveNode, takes: anyMethod},
+	"/v1/node/pools":              {serve: (*machine).serveNodePools, takes: readsOnly},
+	"/v1/node/pool/":              {serve: (*machine).serveNodePool, takes: readsOnly},
+	"/debug/pprof/":               {stream: (*machine).streamDebug, takes: anyMethod, needsDebug: true},
+	"/":                           {stream: (*machine).streamRoot, takes: anyMethod},
+	"/ui/":                        {stream: (*machine).streamUI, takes: anyMethod},
 
-type memberJSON struct {
-	Addr                                  *string
-	DelegateCur, DelegateMax, DelegateMin int
-	Name                                  string
-	Port                                  int
-	ProtocolCur, ProtocolMax, ProtocolMin int
-	Status                                string
-	Tags                                  map[string]string
+	// What the nomad command and other tools request besides: as in a cluster without jobs.
+	"/v1/jobs":                             {serve: list(management, 0), takes: readsOnly},
+	"/v1/jobs/statuses":                    {serve: list(management, 0), takes: readsAndWrites, since: "1.8.0"},
+	"/v1/allocations":                      {serve: list(management, 0)},
+	"/v1/evaluations":                      {serve: list(management, 0)},
+	"/v1/deployments":                      {serve: list(management, 0)},
+	"/v1/services":                         {serve: list(management, firstIndex)},
+	"/v1/vars":                             {serve: list(anyToken, firstIndex)},
+	"/v1/scaling/policies":                 {serve: list(management, firstIndex)},
+	"/v1/plugins":                          {serve: (*machine).serveTyped},
+	"/v1/volumes":                          {serve: (*machine).serveTyped, takes: readsOnly},
+	"/v1/namespaces":                       {serve: (*machine).serveNamespaces},
+	"/v1/namespace/":                       {serve: (*machine).serveNamespace, takes: readsOnly},
+	"/v1/job/":                             {serve: (*machine).serveJob, takes: readsOnly},
+	"/v1/metrics":                          {serve: (*machine).serveMetrics},
+	"/v1/client/stats":                     {serve: (*machine).serveClientStats, takes: anyMethod},
+	"/v1/operator/license":                 {stream: (*machine).streamLicense, takes: anyMethod},
+	"/v1/operator/scheduler/configuration": {serve: (*machine).serveSchedulerConfiguration, takes: anyMethod},
+	"/v1/operator/raft/configuration":      {serve: (*machine).serveRaftConfiguration, takes: anyMethod},
+	"/v1/operator/autopilot/health":        {serve: (*machine).serveAutopilotHealth, takes: anyMethod},
+	"/v1/operator/autopilot/configuration": {serve: (*machine).serveAutopilotConfiguration, takes: anyMethod},
+	"/v1/event/stream":                     {stream: (*machine).streamEvents},
+	"/v1/acl/token/self":                   {serve: (*machine).serveOwnToken},
+	"/v1/acl/policies":                     {serve: (*machine).serveNoACL, takes: anyMethod},
+	"/v1/acl/tokens":                       {serve: (*machine).serveNoACL, takes: anyMethod},
+	"/v1/acl/roles":                        {serve: (*machine).serveNoACL, takes: anyMethod},
 }
 
-// roleHealth is the health of an agent as a server or as a client.
-type roleHealth struct {
-	OK      bool   `json:"ok"`
-	Message string `json:"message"`
+// streamer writes the response itself. It is called without the lock and may block.
+type streamer func(a *machine, w http.ResponseWriter, r *http.Request) error
+
+// endpoint says how agents respond to a path: with serve or with stream. With neither, they do not have it.
+type endpoint struct {
+	serve  handler
+	stream streamer
+	takes  methods
+	role   role
+	need   permission // to read; to change something it takes agentWrite
+	how    check      // of the token
+
+	since      string   // the first version of Nomad that has it; empty if 1.6.0 has it
+	needsDebug bool     // it exists only with enable_debug
+	below      []string // for a path that ends in a slash: the names below it that On accepts
 }
 
-func (a *machine) serveMembers(r *http.Request) (any, error) {
-	if _, err := a.parse(r); err != nil {
-		return nil, err
+// methods are the HTTP methods that an endpoint takes. To others it responds with 405.
+type methods int
+
+const (
+	reads          methods = iota // GET
+	readsOnly                     // GET; Nomad also has requests here that change something
+	writes                        // PUT and POST
+	readsAndWrites                // GET, PUT and POST
+	anyMethod
+)
+
+// role is the role of the agents that have an endpoint. Others respond with 501.
+type role int
+
+const (
+	anyRole role = iota
+	serverRole
+	clientRole
+	schedulerRole // a server too, with another response
+)
+
+// ServeHTTP is there for mux, which takes only handlers. answer does the work.
+func (endpoint) ServeHTTP(http.ResponseWriter, *http.Request) {}
+
+// has reports whether the agent's version and configuration have an endpoint.
+func (a *machine) has(e endpoint) bool {
+	if e.needsDebug && !a.debug {
+		return false
 	}
-	if a.client && !a.server {
-		a.heartbeat()
-	}
-	return callServer(a, func(server *machine) (any, error) {
-		if err := a.authorize(r, remoteCheck, nodeRead); err != nil {
-			return nil, err
+	return e.since == "" || a.atLeast(numbersOf(e.since)...)
+}
+
+// endpointNames returns the names that On accepts: the paths below /v1/agent/, in alphabetical order.
+func endpointNames() []string {
+	var names []string
+	for path, e := range endpoints {
+		name, isOfAgent := strings.CutPrefix(path, endpointPrefix)
+		if !isOfAgent {
+			continue
 		}
-		members := []memberJSON{}
-		for _, name := range sortedKeys(server.pool.members) {
-			members = append(members, server.pool.members[name].json(server))
+		if len(e.below) == 0 {
+			names = append(names, name)
 		}
-		return object{"Members": members, "ServerDC": server.dc, "ServerName": server.name, "ServerRegion": server.region}, nil
-	})
-}
-
-// json returns a member as an agent reports it. An agent never reports itself as leaving.
-func (m *member) json(observer *machine) memberJSON {
-	addr, status := "127.0.0.1", m.status
-	if m.agent == observer && m.present() {
-		status = alive
-	}
-	return memberJSON{
-		Addr: &addr, Port: m.agent.serf, Name: m.agent.fullName(), Status: status, Tags: m.tags,
-		DelegateCur: 4, DelegateMax: 5, DelegateMin: 2, ProtocolCur: 2, ProtocolMax: 5, ProtocolMin: 1,
-	}
-}
-
-func (a *machine) serveServers(r *http.Request) (any, error) {
-	if !isWrite(r) {
-		if err := a.authorize(r, local, agentRead); err != nil {
-			return nil, err
-		}
-		a.heartbeat()
-		return append([]string{}, slices.Sorted(slices.Values(a.servers))...), nil
-	}
-	addresses := r.URL.Query()["address"]
-	if len(addresses) == 0 {
-		return nil, refusef(400, "missing server address")
-	}
-	if err := a.authorize(r, local, agentWrite); err != nil {
-		return nil, err
-	}
-	if err := a.setServers(addresses); err != nil {
-		return nil, refusef(400, "%s", err)
-	}
-	return nil, nil
-}
-
-func (a *machine) serveJoin(r *http.Request) (any, error) {
-	addresses := r.URL.Query()["address"]
-	if len(addresses) == 0 {
-		return nil, refusef(400, "missing address to join")
-	}
-	joined, problem := a.join(addresses)
-	out := object{"error": problem, "num_joined": joined}
-	if a.atLeast(2, 0, 4) {
-		out["warning"] = ""
-		if a.checkToken(r, agentWrite) != allowed {
-			out["warning"] = "anonymous server join is deprecated and will be removed in a future version of Nomad"
-		}
-	}
-	return out, nil
-}
-
-func (a *machine) serveForceLeave(r *http.Request) (any, error) {
-	query := r.URL.Query()
-	node := query.Get("node")
-	if node == "" {
-		return nil, refusef(400, "missing node to force leave")
-	}
-	prune := false
-	if query.Get("prune") != "" {
-		var err error
-		if prune, err = strconv.ParseBool(query.Get("prune")); err != nil {
-			return nil, refusef(400, "invalid prune value")
-		}
-	}
-	a.pool.forceLeave(node, prune)
-	return nil, nil
-}
-
-func (a *machine) serveReload(r *http.Request) (any, error) {
-	a.emit("info", "agent", "reloading agent")
-	return nil, nil
-}
-
-// leaderWait is how long a real server waits for a leader before it reports that there is none.
-const leaderWait = 5 * time.Second
-
-// streamHealth handles health. It is called without the lock.
-func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
-	roles, err := a.health(r)
-	for until := time.Now().Add(leaderWait); a.realDelays && roles["server"].Message == noLeader && time.Now().Before(until); {
-		pause(r, leaderWait/100)
-		roles, err = a.health(r)
-	}
-	if err != nil {
-		return err
-	}
-	healthy := map[string]map[string]any{} // with its keys in another order
-	for role, h := range roles {
-		if !h.OK {
-			return refusef(500, "%s", must(json.Marshal(roles)))
-		}
-		healthy[role] = map[string]any{"message": h.Message, "ok": true}
-	}
-	writeJSON(w, r, healthy)
-	return nil
-}
-
-// health returns the current health of the agent in its roles, or in those that the request is about.
-func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
-	mu.Lock()
-	defer mu.Unlock()
-	q, err := a.parse(r)
-	if err != nil {
-		return nil, err
-	}
-	roles := map[string]roleHealth{}
-	types, chosen := r.URL.Query()["type"]
-	for role, enabled := range map[string]bool{"client": a.client, "server": a.server} {
-		switch asked := slices.Contains(types, role); {
-		case chosen && !asked, !chosen && !enabled:
-		case !enabled:
-			roles[role] = roleHealth{false, role + " not enabled"}
-		case role == "client" && len(a.servers) == 0:
-			roles[role] = roleHealth{false, "no known servers"}
-		case role == "client":
-			roles[role] = roleHealth{true, "ok"}
-		default:
-			leader, err := callServer(a, func(server *machine) (string, error) { return consistently(server, q, leaderAddress) })
-			if err != nil {
-				roles[role] = roleHealth{false, err.Error()}
-			} else if leader == "" {
-				roles[role] = roleHealth{false, "no leader"}
-			} else {
-				roles[role] = roleHealth{true, "ok"}
-			}
+		for _, last := range e.below {
+			names = append(names, name+last)
 		}
 	}
-	return roles, nil
-}
-
-// leaderAddress returns the RPC address of the leader of a server's region, or an empty string.
-func leaderAddress(server *machine) (string, error) {
-	if leader := server.pool.leader(server.region); leader != nil {
-		return leader.rpcAddr(), nil
-	}
-	return "", nil
-}
-
-func (a *machine) serveLeader(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) { return leaderAddress(server) })
-}
-
-func (a *machine) servePeers(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
-		peers := []string{}
-		for _, m := range server.pool.voters(server.region) {
-			peers = append(peers, m.agent.rpcAddr())
-		}
-		return peers, nil
-	})
-}
-
-func (a *machine) serveRegions(r *http.Request) (any, error) {
-	if _, err := a.parse(r); err != nil {
-		return nil, err
-	}
-	return callServer(a, func(server *machine) (any, error) { return regions(slices.Values(server.pool.up())), nil })
-}
-
-// streamHost handles host. It is called without the lock.
-func (a *machine) streamHost(w http.ResponseWriter, r *http.Request) error {
-	var complaint error
-	result, err := a.decide(func(a *machine, r *http.Request) (any, error) { return a.host(r, &complaint) }, r)
-	writeRefusal(w, complaint)
-	if err == nil {
-		writeJSON(w, r, result)
-	}
-	return err
-}
-
-func (a *machine) host(r *http.Request, complaint *error) (any, error) {
-	if err := a.mayDebug(); err != nil {
-		return nil, err
-	}
-	values := r.URL.Query()
-	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), each: (*machine).mayDebug}
-	switch {
-	case to.server != "" && to.node != "":
-		return nil, refusef(400, "Can only forward to either client node or server")
-	case to.server == "" && to.node == "":
-		return constant("host"), nil
-	}
-	q, err := a.parse(r)
-	to.region, *complaint = q.region, err
-	answer := func(id string) any { return object{"AgentID": id, "HostData": constant("host")} }
-	if a.isLocalNode(to.node) || a.isLocalNode(to.server) {
-		return answer(a.node), nil
-	}
-	found, err := callServer(a, func(server *machine) (*machine, error) { return server.reach(to) })
-	if err != nil {
-		return nil, err
-	}
-	if to.node != "" {
-		return answer(found.node), nil
-	}
-	return answer(found.fullName()), nil
-}
-
-// cpuCount is the number of processors that agents report.
-const cpuCount = 2
-
-func newWorkers() workers {
-	return workers{count: cpuCount, enabled: []string{"service", "batch", "system", "sysbatch", "_core"}}
-}
-
-type schedulersConfigJSON struct {
-	EnabledSchedulers []string `json:"enabled_schedulers"`
-	NumSchedulers     int      `json:"num_schedulers"`
-	ServerID          string   `json:"server_id"`
-}
-
-func (a *machine) serveSchedulers(*http.Request) (any, error) {
-	schedulers := []object{}
-	leader := a.pool.leader(a.region)
-	paused := 0 // a leader pauses three quarters of its workers
-	if leader == a && a.workers.count > 1 {
-		paused = 3 * a.workers.count / 4
-	}
-	for i := range a.workers.count {
-		status, workload := "Started", "WaitingToDequeue"
-		switch {
-		case i < paused:
-			status, workload = "Paused", "Paused"
-		case leader == nil:
-			workload = "Backoff"
-		}
-		schedulers = append(schedulers, object{
-			"enabled_schedulers": a.workers.enabled, "id": idOf("worker", a.id, strconv.Itoa(i)),
-			"started": a.started.UTC().Format(time.RFC3339Nano), "status": status, "workload_status": workload,
-		})
-	}
-	return object{"schedulers": schedulers, "server_id": a.fullName()}, nil
-}
-
-func (a *machine) serveSchedulersConfig(r *http.Request) (any, error) {
-	if isWrite(r) {
-		var change schedulersConfigJSON
-		if err := decodeBody(r, &change, "api.AgentSchedulerWorkerConfigRequest"); err != nil {
-			return nil, refusef(400, "Invalid request: %v", err)
-		}
-		unknown := slices.ContainsFunc(change.EnabledSchedulers, func(name string) bool {
-			return !slices.Contains(newWorkers().enabled, name)
-		})
-		tooMany := change.NumSchedulers > cpuCount && a.atLeast(1, 10)
-		if change.NumSchedulers < 0 || tooMany || unknown || !slices.Contains(change.EnabledSchedulers, "_core") {
-			return nil, refusef(400, "Invalid request")
-		}
-		a.setWorkers(workers{change.NumSchedulers, change.EnabledSchedulers})
-	}
-	return schedulersConfigJSON{a.workers.enabled, a.workers.count, a.fullName()}, nil
-}
-
-// setWorkers changes the scheduler workers as agents do, odd as it is: a list that is the beginning of the old one, in
-// alphabetical order, changes nothing, and one that goes on where the old one ends breaks the connection.
-func (a *machine) setWorkers(change workers) {
-	if change.count == a.workers.count {
-		before, after := slices.Sorted(slices.Values(a.workers.enabled)), slices.Sorted(slices.Values(change.enabled))
-		same := min(len(before), len(after))
-		switch {
-		case !slices.Equal(before[:same], after[:same]):
-		case len(after) > len(before):
-			panic(http.ErrAbortHandler)
-		default:
-			return
-		}
-	}
-	a.workers = change
-}
-
-// gossipLimit is the maximum size of a gossip message. gossipOverhead is the approximate size of a message without the
-// key.
-const gossipLimit, gossipOverhead = 1024, 160
-
-func (a *machine) serveKeyring(r *http.Request) (any, error) {
-	op := strings.TrimPrefix(r.URL.Path, endpointPrefix+keyringPrefix)
-	if !slices.Contains([]string{"list", "install", "use", "remove"}, op) {
-		return nil, refusef(404, "resource not found")
-	}
-	var body struct{ Key string }
-	if op != "list" {
-		if err := decodeBody(r, &body, "structs.KeyringRequest"); err != nil {
-			return nil, refusef(400, "%v", err)
-		}
-		raw, err := base64.StdEncoding.DecodeString(body.Key)
-		if err != nil {
-			return nil, err
-		}
-		if len(raw)+gossipOverhead > gossipLimit {
-			return nil, refusef(500, "query exceeds limit of %d bytes", gossipLimit)
-		}
-		body.Key = base64.StdEncoding.EncodeToString(raw) // it may have line breaks
-	}
-	nodes := len(a.pool.up())
-	keys := map[string]int{}
-	a.pool.queries++
-	ring := &a.pool.keyring
-	known := slices.Index(ring.keys, body.Key)
-	failed := 0
-	switch {
-	case ring.primary == "":
-		failed = nodes
-	case op == "list":
-		for _, key := range ring.keys {
-			if n := nodes - a.pool.countWithout(key); n > 0 {
-				keys[key] = n
-			}
-		}
-	case op == "install" && !isGossipKey(body.Key), op == "use" && known < 0, op == "remove" && body.Key == ring.primary:
-		failed = nodes
-	case op == "install":
-		if known < 0 {
-			ring.keys = append(ring.keys, body.Key)
-		}
-		a.pool.installKey(body.Key)
-	case op == "use":
-		if failed = a.pool.countWithout(body.Key); failed == 0 {
-			ring.primary = body.Key
-		}
-	case op == "remove" && known >= 0:
-		ring.keys = slices.Delete(slices.Clone(ring.keys), known, known+1)
-	}
-	if failed > 0 {
-		return nil, refusef(500, "%d/%d nodes reported failure", failed, nodes)
-	}
-	return object{"Keys": keys, "Messages": object{}, "NumNodes": nodes}, nil
+	slices.Sort(names)
+	return names
 }

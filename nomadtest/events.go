@@ -65,7 +65,9 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 				s.begin(server, uint64(index), r.URL.Query().Get("namespace"))
 				return nil, nil
 			})
-			if a.checkToken(r, s.need) != allowed {
+			token := a.checkToken(r, s.need)
+			isInvalid := token != allowed && token != denied // It is refused at once. Rights are checked in the region of the stream.
+			if isInvalid || token == denied && refused == nil {
 				refused = errPermission
 			}
 			return nil, nil

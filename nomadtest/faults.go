@@ -52,18 +52,12 @@ func checkEndpoint(endpoint string) {
 	if strings.HasPrefix(name, "/") {
 		return
 	}
-	if name == "" || !slices.ContainsFunc(endpointNames, func(known string) bool {
+	names := endpointNames()
+	if name == "" || !slices.ContainsFunc(names, func(known string) bool {
 		return known == name || strings.HasSuffix(name, "/") && strings.HasPrefix(known, name)
 	}) {
-		panic(fmt.Sprintf("nomadtest: On(%q): want a path that begins with a slash, or one of %s", endpoint, strings.Join(endpointNames, ", ")))
+		panic(fmt.Sprintf("nomadtest: On(%q): want a path that begins with a slash, or one of %s", endpoint, strings.Join(names, ", ")))
 	}
-}
-
-// endpointNames lists the endpoints below /v1/agent/.
-var endpointNames = []string{
-	"force-leave", "health", "host", "join", "keyring/install", "keyring/list", "keyring/remove", "keyring/use", "members", "monitor",
-	"monitor/export", "pprof/allocs", "pprof/block", "pprof/cmdline", "pprof/goroutine", "pprof/heap", "pprof/mutex", "pprof/profile",
-	"pprof/threadcreate", "pprof/trace", "reload", "schedulers", "schedulers/config", "self", "servers",
 }
 
 // Times limits a fault to the next n requests that it applies to. It panics if n is less than 1.

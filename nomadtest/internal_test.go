@@ -120,4 +120,24 @@ func (a *Agent) BeatByTheClock() {
 }
 
 // EndpointNames are the endpoints that On accepts.
-var EndpointNames = endpointNames
+var EndpointNames = endpointNames()
+
+// TestPortOfAStoppedAgent starts a cluster that, like one of another process, does not know which ports this process has taken.
+func TestPortOfAStoppedAgent(t *testing.T) {
+	cluster := New(t)
+	stopped := cluster.Agent("server-1")
+	stopped.Stop()
+	mu.Lock()
+	delete(taken, stopped.http)
+	lastPort = stopped.http - 1
+	mu.Unlock()
+	assert.NotEqual(t, stopped.URL(), New(t).URL("server-1"))
+	_, err := net.Dial("tcp", stopped.httpAddr())
+	assert.Error(t, err)
+
+	stopped.Start()
+	_, err = stopped.Client().Agent.Members(t.Context())
+	assert.NoError(t, err)
+	cluster.Close()
+	assert.ErrorIs(t, stopped.portClaim.Close(), net.ErrClosed, "Close gives the port back")
+}

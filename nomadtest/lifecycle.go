@@ -16,6 +16,8 @@ import (
 )
 
 // Stop ends the agent as a crash does: its connections break, and its peers report it as failed.
+//
+// Its address refuses connections. No agent of another cluster takes that address, not even in another process.
 func (a *Agent) Stop() { a.end(failed) }
 
 // Leave ends the agent gracefully: its peers report it as left, and a leader removes it from Raft.
@@ -136,15 +138,38 @@ func endOnPanic(h http.Handler) http.Handler {
 // started again waits for it.
 func (a *Agent) bind() net.Listener {
 	tries, move := allPorts, a.changePort
+	listen := a.claimPort
 	if a.httpServer != nil {
 		tries, move = 100, func() { time.Sleep(50 * time.Millisecond) }
+		listen = func() (net.Listener, error) { return a.network("tcp", a.httpAddr()) }
 	}
-	listener, err := a.network("tcp", a.httpAddr())
+	listener, err := listen()
 	for ; err != nil && tries > 0; tries-- {
 		move()
-		listener, err = a.network("tcp", a.httpAddr())
+		listener, err = listen()
 	}
 	return must(listener, err)
+}
+
+// claimPort listens on the port of a new agent, and keeps the agents of other processes away from it until the cluster is closed.
+//
+// A stopped agent has to refuse connections, so it cannot keep its listener. It keeps the UDP port with the same number, which every
+// new agent has to get first.
+func (a *Agent) claimPort() (net.Listener, error) {
+	if a.memory {
+		return a.network("tcp", a.httpAddr())
+	}
+	claim, err := net.ListenPacket("udp", a.httpAddr())
+	if err != nil {
+		return nil, err
+	}
+	listener, err := a.network("tcp", a.httpAddr())
+	if err != nil {
+		claim.Close()
+		return nil, err
+	}
+	a.portClaim = claim
+	return listener, nil
 }
 
 func (a *Agent) changePort() {
@@ -173,6 +198,9 @@ func (a *Agent) closeServers() {
 // discard closes the agent permanently and releases its addresses.
 func (a *Agent) discard() {
 	a.closeServers()
+	if a.portClaim != nil {
+		a.portClaim.Close()
+	}
 	if a.memory {
 		memnet.Release(a.httpAddr())
 		memnet.Release(a.socketPath)

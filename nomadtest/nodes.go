@@ -202,7 +202,7 @@ func (a *machine) nodePools() []object {
 func (a *machine) serveNodePools(r *http.Request) (any, error) {
 	return a.readState(r, anyToken, func(server *machine, q query) (any, error) {
 		pools := slices.DeleteFunc(server.nodePools(), func(p object) bool {
-			return !strings.HasPrefix(p["Name"].(string), q.prefix) || a.checkToken(r, management) != allowed
+			return !strings.HasPrefix(p["Name"].(string), q.prefix) || a.tokenChecker(server).checkToken(r, management) != allowed
 		})
 		if q.reverse {
 			slices.Reverse(pools)

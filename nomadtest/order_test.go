@@ -23,8 +23,8 @@ var order = strings.Fields(`
 	process.go clients.go
 	faults.go record.go error.go
 
-	route.go
-	self.go endpoints.go nodes.go events.go namespaces.go tools.go monitor.go profile.go
+	route.go endpoints.go
+	self.go handlers.go token.go nodes.go events.go namespaces.go tools.go monitor.go profile.go
 	rpc.go acl.go request.go response.go
 
 	servers.go pool.go log.go
@@ -39,7 +39,7 @@ func TestOrder(t *testing.T) {
 	require.NoError(t, err)
 	for _, path := range paths {
 		if !strings.HasSuffix(path, "_test.go") && path != "doc.go" {
-			assert.Contains(t, order, path, "it has no place in the order")
+			assert.Contains(t, order, path, "add %s to order in nomadtest/order_test.go, above the files that it uses", path)
 			parsed[path], err = parser.ParseFile(files, path, nil, parser.SkipObjectResolution)
 			require.NoError(t, err)
 		}

@@ -13,6 +13,9 @@ import (
 	"time"
 )
 
+// profileNames are the endpoints below pprof/.
+var profileNames = []string{"allocs", "block", "cmdline", "goroutine", "heap", "mutex", "profile", "threadcreate", "trace"}
+
 // serveProfile handles pprof/ with profiles of the current process. It is called without the lock.
 func (a *machine) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
@@ -159,7 +162,8 @@ func (a *machine) profileTarget(r *http.Request) (found *machine, complaint, err
 	if err := a.authorize(r, how, agentWrite); err != nil {
 		return nil, complaint, err
 	}
-	if found = a; !a.isLocalNode(to.node) {
+	found = a
+	if !a.isLocalNode(to.node) {
 		if found, err = callServer(a, func(server *machine) (*machine, error) { return server.reach(to) }); err != nil {
 			return nil, complaint, err
 		}

@@ -66,6 +66,7 @@ func notImitated(r *http.Request) error {
 
 var (
 	errPermission = refusef(403, permissionDenied)
+	errNoACLs     = refusef(400, "ACL support disabled")
 	errNoLeader   = refusef(500, noLeader)
 	errNoRegion   = refusef(500, noRegion)
 

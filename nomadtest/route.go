@@ -3,50 +3,14 @@ package nomadtest
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"regexp"
 	"strings"
 	"time"
 )
 
-// streamer writes the response itself. It is called without the lock and may block.
-type streamer func(a *machine, w http.ResponseWriter, r *http.Request) error
-
-// target is the handler of a path: serve, stream or neither.
-type target struct {
-	serve  handler
-	stream streamer
-	takes  methods
-	role   role
-	need   permission // to read; to change something it takes agentWrite
-	how    check      // of the token
-	done   bool       // the response has been written
-}
-
-// methods are the HTTP methods that an endpoint takes. To others it responds with 405.
-type methods int
-
-const (
-	reads          methods = iota // GET
-	readsOnly                     // GET; Nomad also has requests here that change something
-	writes                        // PUT and POST
-	readsAndWrites                // GET, PUT and POST
-	anyMethod
-)
-
-// role is the role of the agents that have an endpoint. Others respond with 501.
-type role int
-
-const (
-	anyRole role = iota
-	serverRole
-	clientRole
-	schedulerRole // a server too, with another response
-)
-
 // accept returns the error response to a request that an endpoint does not take: for its path, its method, the agent's
 // role or the token.
-func (a *machine) accept(t target, r *http.Request) error {
+func (a *machine) accept(t endpoint, r *http.Request) error {
 	get, write := r.Method == http.MethodGet, isWrite(r)
 	switch {
 	case t.serve == nil && t.stream == nil:
@@ -67,97 +31,30 @@ func (a *machine) accept(t target, r *http.Request) error {
 	return a.authorize(r, t.how, t.need)
 }
 
-// endpoints maps paths to handlers. A path that ends in a slash handles everything below it.
-var endpoints = map[string]target{
-	"/v1/agent/members":           {serve: (*machine).serveMembers},
-	"/v1/agent/servers":           {serve: (*machine).serveServers, takes: readsAndWrites, role: clientRole},
-	"/v1/agent/self":              {serve: (*machine).serveSelf, need: agentRead, how: resolved},
-	"/v1/agent/join":              {serve: (*machine).serveJoin, takes: writes, role: serverRole},
-	"/v1/agent/force-leave":       {serve: (*machine).serveForceLeave, takes: writes, role: serverRole, need: agentWrite, how: helped},
-	"/v1/agent/host":              {stream: (*machine).streamHost, need: agentRead, how: resolved},
-	"/v1/agent/schedulers":        {serve: (*machine).serveSchedulers, role: schedulerRole, need: agentRead, how: helped},
-	"/v1/agent/schedulers/config": {serve: (*machine).serveSchedulersConfig, takes: readsAndWrites, role: schedulerRole, need: agentRead, how: helped},
-	"/v1/agent/reload":            {serve: (*machine).serveReload, takes: writes, need: agentWrite, how: resolved},
-	"/v1/agent/keyring/":          {serve: (*machine).serveKeyring, takes: anyMethod, role: serverRole, need: agentWrite, how: helped},
-	"/v1/agent/health":            {stream: (*machine).streamHealth},
-	"/v1/agent/monitor":           {stream: (*machine).streamMonitor, takes: anyMethod},
-	"/v1/agent/monitor/export":    {stream: (*machine).streamExport, takes: anyMethod},
-	"/v1/agent/pprof/":            {stream: (*machine).serveProfile, takes: anyMethod},
-	"/v1/status/leader":           {serve: (*machine).serveLeader},
-	"/v1/status/peers":            {serve: (*machine).servePeers},
-	"/v1/regions":                 {serve: (*machine).serveRegions},
-	"/v1/nodes":                   {serve: (*machine).serveNodes},
-	"/v1/node/":                   {serve: (*machine).serveNode, takes: anyMethod},
-	"/v1/node/pools":              {serve: (*machine).serveNodePools, takes: readsOnly},
-	"/v1/node/pool/":              {serve: (*machine).serveNodePool, takes: readsOnly},
-	"/debug/pprof/":               {stream: (*machine).streamDebug, takes: anyMethod},
-	"/":                           {stream: (*machine).streamRoot, takes: anyMethod},
-	"/ui/":                        {stream: (*machine).streamUI, takes: anyMethod},
-
-	// What the nomad command and other tools request besides: as in a cluster without jobs.
-	"/v1/jobs":                             {serve: list(management, 0), takes: readsOnly},
-	"/v1/jobs/statuses":                    {serve: list(management, 0)},
-	"/v1/allocations":                      {serve: list(management, 0)},
-	"/v1/evaluations":                      {serve: list(management, 0)},
-	"/v1/deployments":                      {serve: list(management, 0)},
-	"/v1/services":                         {serve: list(management, firstIndex)},
-	"/v1/vars":                             {serve: list(anyToken, firstIndex)},
-	"/v1/scaling/policies":                 {serve: list(management, firstIndex)},
-	"/v1/plugins":                          {serve: (*machine).serveTyped},
-	"/v1/volumes":                          {serve: (*machine).serveTyped, takes: readsOnly},
-	"/v1/namespaces":                       {serve: (*machine).serveNamespaces},
-	"/v1/namespace/":                       {serve: (*machine).serveNamespace, takes: readsOnly},
-	"/v1/job/":                             {serve: one("", nil, 0, "job not found"), takes: readsOnly},
-	"/v1/metrics":                          {serve: (*machine).serveMetrics},
-	"/v1/client/stats":                     {serve: (*machine).serveClientStats, takes: anyMethod},
-	"/v1/operator/license":                 {stream: (*machine).streamLicense, takes: anyMethod},
-	"/v1/operator/scheduler/configuration": {serve: (*machine).serveSchedulerConfiguration, takes: anyMethod},
-	"/v1/operator/raft/configuration":      {serve: (*machine).serveRaftConfiguration, takes: anyMethod},
-	"/v1/operator/autopilot/health":        {serve: (*machine).serveAutopilotHealth, takes: anyMethod},
-	"/v1/operator/autopilot/configuration": {serve: (*machine).serveAutopilotConfiguration, takes: anyMethod},
-	"/v1/event/stream":                     {stream: (*machine).streamEvents},
-	"/v1/acl/policies":                     {serve: (*machine).serveNoACL, takes: anyMethod},
-	"/v1/acl/tokens":                       {serve: (*machine).serveNoACL, takes: anyMethod},
-	"/v1/acl/roles":                        {serve: (*machine).serveNoACL, takes: anyMethod},
-}
-
 // mux finds the endpoint of a path, and redirects paths that are not clean. Real agents use the same.
 var mux = http.NewServeMux()
 
 func init() {
-	for path, target := range endpoints {
-		mux.Handle(path, target)
+	for path, e := range endpoints {
+		mux.Handle(path, e)
 	}
 }
 
-// ServeHTTP is there for mux, which takes only handlers. answer does the work.
-func (target) ServeHTTP(http.ResponseWriter, *http.Request) {}
-
-// missing reports whether the agent's version or configuration does not have an endpoint.
-func (a *machine) missing(pattern string) bool {
-	switch pattern {
-	case "/v1/agent/reload":
-		return !a.atLeast(2, 0, 3)
-	case "/v1/agent/monitor/export":
-		return !a.atLeast(1, 10, 4)
-	case "/debug/pprof/":
-		return !a.debug
-	}
-	return false
-}
-
-// route returns the endpoint of a request, or responds with a redirect.
-func (a *machine) route(w http.ResponseWriter, r *http.Request) target {
+// route returns the endpoint of a request. For a path that is not clean, that is one which redirects.
+func (a *machine) route(r *http.Request) endpoint {
 	handler, pattern := mux.Handler(r)
-	found, ok := handler.(target)
+	found, isClean := handler.(endpoint)
 	switch {
-	case a.missing(pattern):
-		return target{}
+	case !a.has(endpoints[pattern]):
+		return endpoint{}
 	case pattern == "/" && r.URL.Path != "/":
-		return target{serve: (*machine).serveOther, takes: anyMethod}
-	case !ok:
-		handler.ServeHTTP(w, r)
-		return target{done: true}
+		return endpoint{serve: (*machine).serveOther, takes: anyMethod}
+	case !isClean:
+		redirect := func(_ *machine, w http.ResponseWriter, r *http.Request) error {
+			handler.ServeHTTP(w, r)
+			return nil
+		}
+		return endpoint{stream: redirect, takes: anyMethod}
 	}
 	return found
 }
@@ -173,19 +70,6 @@ func (a *machine) serveOther(r *http.Request) (any, error) {
 // imitated matches the paths of all endpoints whose kind is imitated as a whole.
 var imitated = regexp.MustCompile(`^/v1/(agent|status|regions|nodes|node)(/|$)`)
 
-// streamRoot redirects / to the web UI.
-func (a *machine) streamRoot(w http.ResponseWriter, r *http.Request) error {
-	http.Redirect(w, r, (&url.URL{Path: "/ui/", RawQuery: r.URL.RawQuery}).String(), http.StatusTemporaryRedirect)
-	return nil
-}
-
-// streamUI responds to browsers. There is no web UI.
-func (a *machine) streamUI(w http.ResponseWriter, _ *http.Request) error {
-	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_, err := w.Write([]byte("<!DOCTYPE html>\n<p>nomadtest has no web UI.</p>\n"))
-	return err
-}
-
 // logRequest logs a finished request if the log is being streamed.
 func (a *machine) logRequest(r *http.Request, began time.Time) {
 	mu.Lock()
@@ -197,12 +81,10 @@ func (a *machine) logRequest(r *http.Request, began time.Time) {
 
 // answer writes the agent's own response, without faults.
 func (a *machine) answer(w http.ResponseWriter, r *http.Request) {
-	target := a.route(w, r)
+	target := a.route(r)
 	var result any
 	err := a.accept(target, r)
 	switch {
-	case target.done:
-		return
 	case err != nil:
 	case target.stream != nil:
 		for err = target.stream(a, w, r); err == errNotRegistered; err = target.stream(a, w, r) {

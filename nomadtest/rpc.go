@@ -8,18 +8,29 @@ import (
 // This file has the rules by which agents forward requests: from a client to a server, to the leader, to another
 // region, or to the agent in the request. Each agent prepends "rpc error: " to an error.
 
-// readState checks the method, query, permission, region and leader, and then reads from a region's state.
+// readState passes a request on to the leader of its region, and then checks its token and reads from the region's state.
 func (a *machine) readState(r *http.Request, need permission, read func(server *machine, q query) (any, error)) (any, error) {
 	q, err := a.parse(r)
 	if err != nil {
 		return nil, err
 	}
-	if a.checkToken(r, need) != allowed {
-		return nil, errPermission
-	}
 	return callServer(a, func(server *machine) (any, error) {
-		return consistently(server, q, func(server *machine) (any, error) { return read(server, q) })
+		return consistently(server, q, func(server *machine) (any, error) {
+			if a.tokenChecker(server).checkToken(r, need) != allowed {
+				return nil, errPermission
+			}
+			return read(server, q)
+		})
 	})
+}
+
+// tokenChecker returns the agent whose tokens count for a request that has reached a server. Each region has tokens of its own. Within
+// a region, the options of the agent that received the request apply.
+func (a *machine) tokenChecker(server *machine) *machine {
+	if server.region != a.region {
+		return server
+	}
+	return a
 }
 
 // callServer calls a server: the agent itself or, for an agent in client mode, the first reachable server in its list.

@@ -3,7 +3,10 @@ package nomadtest
 import (
 	"encoding/json"
 	"net/http"
+	"net/url"
 	"path"
+	"regexp"
+	"strings"
 	"time"
 )
 
@@ -15,7 +18,7 @@ func list(need permission, index int, items ...any) handler {
 	return func(a *machine, r *http.Request) (any, error) {
 		return a.readState(r, need, func(server *machine, _ query) (any, error) {
 			seen := items
-			if a.checkToken(r, management) != allowed {
+			if a.tokenChecker(server).checkToken(r, management) != allowed {
 				seen = nil
 			}
 			return withMeta{body: append([]any{}, seen...), index: index, server: server}, nil
@@ -35,6 +38,20 @@ func one(name string, body any, index int, missing string) handler {
 	}
 }
 
+// jobLists matches the lists of a job. An ID can have slashes.
+var jobLists = regexp.MustCompile(`^/v1/job/.+/(allocations|evaluations|deployments)$`)
+
+// serveJob handles job/. No job exists, but agents look for the lists of a job, and for its latest deployment, without looking for the job.
+func (a *machine) serveJob(r *http.Request) (any, error) {
+	if jobLists.MatchString(r.URL.Path) {
+		return list(management, 0)(a, r)
+	}
+	if strings.HasSuffix(strings.TrimPrefix(r.URL.Path, "/v1/job/"), "/deployment") {
+		return one("deployment", json.RawMessage("null"), 0, "")(a, r)
+	}
+	return one("", nil, 0, "job not found")(a, r)
+}
+
 // serveTyped handles plugins and volumes. Both lists are empty. Without a type, agents do not read any state.
 func (a *machine) serveTyped(r *http.Request) (any, error) {
 	kind := r.URL.Query().Get("type")
@@ -51,7 +68,7 @@ func (a *machine) serveNoACL(r *http.Request) (any, error) {
 	if a.acls {
 		return nil, notImitated(r)
 	}
-	return nil, refusef(400, "ACL support disabled")
+	return nil, errNoACLs
 }
 
 // serveMetrics handles metrics. The only metric is the agent's uptime.
@@ -171,4 +188,17 @@ func (a *machine) serveAutopilotConfiguration(r *http.Request) (any, error) {
 	return a.readState(r, management, func(server *machine, _ query) (any, error) {
 		return constant("autopilot/configuration"), nil
 	})
+}
+
+// streamRoot redirects / to the web UI.
+func (a *machine) streamRoot(w http.ResponseWriter, r *http.Request) error {
+	http.Redirect(w, r, (&url.URL{Path: "/ui/", RawQuery: r.URL.RawQuery}).String(), http.StatusTemporaryRedirect)
+	return nil
+}
+
+// streamUI responds to browsers. There is no web UI.
+func (a *machine) streamUI(w http.ResponseWriter, _ *http.Request) error {
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	_, err := w.Write([]byte("<!DOCTYPE html>\n<p>nomadtest has no web UI.</p>\n"))
+	return err
 }

@@ -1,0 +1,72 @@
+package nomadtest
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// serveOwnToken handles acl/token/self, with which programs find out whether a token is valid. It requires no right.
+func (a *machine) serveOwnToken(r *http.Request) (any, error) {
+	if !a.acls && !a.describesAnyCaller() {
+		return nil, errNoACLs
+	}
+	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+		token, err := a.tokenChecker(server).describeToken(r)
+		return withMeta{body: token, index: firstIndex, server: server}, err
+	})
+}
+
+// describesAnyCaller reports whether acl/token/self authenticates a request as other endpoints do. Older versions only look up its secret.
+func (a *machine) describesAnyCaller() bool { return a.atLeast(1, 10, 1) }
+
+// describeToken returns the document of a request's token. Its policies are named after its rights, such as agent-read.
+func (a *machine) describeToken(r *http.Request) (object, error) {
+	if !a.acls {
+		return tokenDocument("acls-disabled", "", nil), nil
+	}
+	secret := strings.ToLower(tokenOf(r))
+	if err := a.whyNotDescribed(secret, a.checkToken(r, anyToken)); err != nil {
+		return nil, err
+	}
+	rights, _ := a.rightsOf(secret)
+	if secret == "" {
+		return tokenDocument("anonymous", "", []string{"anonymous"}), nil
+	}
+	return tokenDocument(idOf("accessor", secret), secret, rights), nil
+}
+
+// whyNotDescribed returns the error response of acl/token/self to a token, or nil.
+func (a *machine) whyNotDescribed(secret string, status tokenStatus) error {
+	if a.describesAnyCaller() {
+		switch status {
+		case unknown:
+			return errPermission
+		case malformed, expired:
+			return refusef(500, "%s", status.reason())
+		}
+		return nil
+	}
+	switch {
+	case secret == "":
+		return refusef(500, "acl token lookup failed: missing secret id")
+	case status == unknown:
+		return codedf(404, tokenNotFound)
+	case status == malformed:
+		return refusef(500, badUUID)
+	}
+	return nil // also for a token that has expired
+}
+
+func tokenDocument(accessor, secret string, rights []string) object {
+	document := object{"AccessorID": accessor, "SecretID": secret, "Name": "", "Type": "management", "Policies": nil, "Roles": nil, "Global": false}
+	if slices.Contains(rights, "management") {
+		return document
+	}
+	var policies []string
+	for _, right := range rights {
+		policies = append(policies, strings.ReplaceAll(right, ":", "-"))
+	}
+	document["Type"], document["Policies"] = "client", policies
+	return document
+}
