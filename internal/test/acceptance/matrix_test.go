@@ -167,11 +167,12 @@ func TestFaultMatrixIsComplete(t *testing.T) {
 	for _, call := range matrixCalls {
 		names[call.name] = true
 	}
+	const advice = "add %q to matrixCalls in internal/test/acceptance/matrix_test.go, with a valid response and a function that calls it"
 	for method := range reflect.TypeFor[*nomad.Agent]().Methods() {
-		assert.True(t, names[method.Name], method.Name)
+		assert.True(t, names[method.Name], advice, method.Name)
 	}
 	for method := range reflect.TypeFor[*nomad.Status]().Methods() {
-		assert.True(t, names["Status."+method.Name], method.Name)
+		assert.True(t, names["Status."+method.Name], advice, "Status."+method.Name)
 	}
 }
 

@@ -25,7 +25,7 @@ func TestOrder(t *testing.T) {
 	_, list, _ := strings.Cut(string(text), "from top to bottom")
 	list, _, _ = strings.Cut(list, "\n\n##")
 	floor := map[string]int{}
-	for i, name := range regexp.MustCompile(`[a-z_]+\.go`).FindAllString(list, -1) {
+	for i, name := range regexp.MustCompile(`[a-z_*]+\.go`).FindAllString(list, -1) {
 		floor[name] = i
 	}
 
@@ -35,7 +35,10 @@ func TestOrder(t *testing.T) {
 	require.NoError(t, err)
 	for _, file := range paths {
 		if name := filepath.Base(file); !strings.HasSuffix(name, "_test.go") && name != "doc.go" {
-			assert.Contains(t, floor, name, "it has no place in the list")
+			if _, isListed := floor[name]; !isListed {
+				assert.True(t, strings.HasPrefix(name, "agent_"), "add %s to the table of files in CONTRIBUTING.md, above those that it uses", name)
+				floor[name] = floor["agent_*.go"]
+			}
 			parsed[name], err = parser.ParseFile(files, file, nil, parser.SkipObjectResolution)
 			require.NoError(t, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"go/token"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -32,7 +33,6 @@ import (
 	"github.com/nomad-go/nomad/agentstats"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
-	"github.com/nomad-go/nomad/secret"
 	"github.com/nomad-go/nomad/survey"
 	"github.com/nomad-go/nomad/watch"
 )
@@ -43,58 +43,76 @@ const planted = "aHVudGVyMmh1bnRlcjJodQ=="
 // hostile is a string with control characters, as an agent could send it.
 const hostile = "a\x1b[2J\r\nb\u009b\u202e\U000e0001\xff"
 
-// structs are the exported types that fill fills field by field.
-var structs = []any{
-	nomad.APIError{}, nomad.Health{}, nomad.Host{}, nomad.HostAddress{}, nomad.HostDisk{}, nomad.JoinResult{},
-	nomad.Keyring{},
-	nomad.LogEntry{}, nomad.Member{}, nomad.Members{}, nomad.MonitorExportOptions{}, nomad.MonitorOptions{},
-	nomad.ProfileOptions{}, nomad.Request{}, nomad.Response{}, nomad.RoleHealth{}, nomad.Scheduler{},
-	nomad.SchedulerConfig{},
-	nomad.Schedulers{}, nomad.Self{}, agentstats.Stats{}, nomad.TLS{}, nomad.Target{}, secret.Secret{},
-
-	agentconfig.ACL{}, agentconfig.Addresses{}, agentconfig.Artifact{}, agentconfig.Audit{}, agentconfig.AuditFilter{},
-	agentconfig.AuditSink{}, agentconfig.Autopilot{}, agentconfig.Client{}, agentconfig.ClientIntroduction{},
-	agentconfig.Config{}, agentconfig.Consul{}, agentconfig.Difference{}, agentconfig.Drain{}, agentconfig.Drift{}, agentconfig.DriftValue{}, agentconfig.Endpoint{},
-	agentconfig.Eventlog{}, agentconfig.Fingerprint{}, agentconfig.HostNetwork{}, agentconfig.HostVolume{},
-	agentconfig.Identity{}, agentconfig.KEKProvider{}, agentconfig.Limits{}, agentconfig.PlanRejectionTracker{},
-	agentconfig.Plugin{}, agentconfig.Ports{}, agentconfig.Preemption{}, agentconfig.RPC{}, agentconfig.RaftBolt{},
-	agentconfig.RaftLogStore{}, agentconfig.RaftVerification{}, agentconfig.RaftWAL{}, agentconfig.Reporting{},
-	agentconfig.ReportingLicense{}, agentconfig.Reserved{}, agentconfig.Retry{}, agentconfig.SchedulerConfig{},
-	agentconfig.Search{}, agentconfig.Sentinel{}, agentconfig.SentinelImport{}, agentconfig.Server{},
-	agentconfig.ServerJoin{}, agentconfig.Setting{}, agentconfig.TLS{}, agentconfig.Telemetry{}, agentconfig.Template{},
-	agentconfig.UI{}, agentconfig.UIContentSecurityPolicy{}, agentconfig.UILabel{}, agentconfig.UILink{},
-	agentconfig.Users{}, agentconfig.Vault{}, agentconfig.Version{}, agentconfig.Wait{},
-
+// roots are the types from which all other exported types can be reached, through fields, arguments and results.
+var roots = []any{
+	nomad.Client{}, nomad.APIError{}, nomad.TLS{}, agentconfig.Difference{}, agentconfig.Drift{},
 	watch.EventOptions{}, watch.StreamEvent{}, watch.HealthEvent{}, watch.LogEvent{}, watch.LogOptions{}, watch.MemberEvent{}, watch.Options{},
-	survey.Cluster{}, survey.Disagreement{}, survey.Region{}, survey.RegionServer{}, survey.Report{}, survey.Server{}, survey.View{},
-	nomadtest.Request{},
+	survey.Cluster{}, survey.Option{}, nomadtest.Cluster{}, nomadtest.Process{},
 }
 
-// handles are the exported types with state or behavior: clients, agents, streams and options.
+// handles are the exported structs with state or behavior. They are tested as calls return them, and not filled field by field.
 var handles = []string{
-	"nomad.Agent", "nomad.Client", "nomad.ForceLeaveOption", "nomad.LogStream", "nomad.Option", "nomad.Status",
-	"nomadtest.Agent", "nomadtest.AgentOption", "nomadtest.Cluster", "nomadtest.Fault", "nomadtest.FaultOption",
-	"nomadtest.Injection", "nomadtest.Option", "nomadtest.Process", "survey.Option",
+	"nomad.Agent", "nomad.Client", "nomad.ForceLeaveOption", "nomad.LogStream", "nomad.Status", "survey.Option",
+	"nomadtest.Agent", "nomadtest.Cluster", "nomadtest.Injection", "nomadtest.Process",
 }
 
-// without are the exported types that hold no secret: enumerations, interfaces, and data that a test makes up.
-var without = []string{
-	"nomad.LogLevel", "nomad.MemberStatus", "nomad.ProfileType", "nomad.Role", "watch.Kind", "survey.Answer",
-	"watch.HealthAgent", "watch.LogAgent", "watch.MembersAgent", "watch.StoredLogAgent",
-	"nomadtest.Event",
-}
-
-// arguments are types that calls take but never return. They have no JSON encoding of their own, and
-// json/v2 does not encode durations.
-var arguments = []string{"nomad.MonitorExportOptions", "nomad.MonitorOptions", "nomad.ProfileOptions", "watch.EventOptions", "watch.LogOptions", "watch.Options"}
-
-// TestEveryExportedTypeIsPrinted compares the lists of this file with the source of all packages that users can import.
-func TestEveryExportedTypeIsPrinted(t *testing.T) {
-	listed := slices.Concat(handles, without)
-	for _, v := range structs {
-		listed = append(listed, fmt.Sprintf("%T", v))
+// reached has the exported structs and maps of this module that can be reached from roots, by name.
+var reached = func() map[string]reflect.Type {
+	found := map[string]reflect.Type{}
+	for _, root := range roots {
+		reach(reflect.TypeOf(root), found)
 	}
-	slices.Sort(listed)
+	return found
+}()
+
+// reach adds a type to found, and those of its fields, elements and methods.
+func reach(t reflect.Type, found map[string]reflect.Type) {
+	if t.Name() != "" {
+		isOurs := strings.HasPrefix(t.PkgPath(), reflect.TypeFor[nomad.Client]().PkgPath()) && token.IsExported(t.Name())
+		holdsData := t.Kind() == reflect.Struct || t.Kind() == reflect.Map
+		if !isOurs || !holdsData || found[t.String()] != nil {
+			return
+		}
+		found[t.String()] = t
+		for method := range reflect.PointerTo(t).Methods() {
+			reach(method.Type, found)
+		}
+	}
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice:
+		reach(t.Elem(), found)
+	case reflect.Map:
+		reach(t.Key(), found)
+		reach(t.Elem(), found)
+	case reflect.Struct:
+		for field := range t.Fields() {
+			if field.IsExported() {
+				reach(field.Type, found)
+			}
+		}
+	case reflect.Func:
+		for _, part := range slices.Concat(slices.Collect(t.Ins()), slices.Collect(t.Outs())) {
+			reach(part, found)
+		}
+	}
+}
+
+// structs are the types that fill fills field by field. A nomadtest.Event has only data that a test makes up.
+var structs = func() (all []reflect.Type) {
+	for _, name := range slices.Sorted(maps.Keys(reached)) {
+		if !slices.Contains(handles, name) && name != "nomadtest.Event" {
+			all = append(all, reached[name])
+		}
+	}
+	return all
+}()
+
+// isArgument reports whether calls take a type but never return it. Such types have no JSON encoding of their own, and
+// json/v2 does not encode durations.
+func isArgument(name string) bool { return strings.HasSuffix(name, "Options") }
+
+// TestEveryExportedTypeIsPrinted looks in the source of all packages that users can import for types that the tests of this file miss.
+func TestEveryExportedTypeIsPrinted(t *testing.T) {
 	var found []string
 	require.NoError(t, filepath.WalkDir("../../..", func(path string, entry fs.DirEntry, err error) error {
 		switch name := entry.Name(); {
@@ -116,15 +134,31 @@ func TestEveryExportedTypeIsPrinted(t *testing.T) {
 				continue
 			}
 			for _, spec := range types.Specs {
-				if s := spec.(*ast.TypeSpec); s.Name.IsExported() && !s.Assign.IsValid() { // an alias is tested in the package that declares the type
+				if s := spec.(*ast.TypeSpec); s.Name.IsExported() && canHoldData(s) {
 					found = append(found, file.Name.Name+"."+s.Name.Name)
 				}
 			}
 		}
 		return nil
 	}))
-	slices.Sort(found)
-	assert.Equal(t, slices.Compact(found), listed)
+	require.NotEmpty(t, found)
+	for _, name := range found {
+		assert.NotNil(t, reached[name], "add %s{} to roots in internal/test/acceptance/printing_test.go", name)
+	}
+}
+
+// canHoldData reports whether a type can have a secret in it: all but enumerations, functions and interfaces. An alias is tested in the
+// package that declares the type.
+func canHoldData(s *ast.TypeSpec) bool {
+	switch underlying := s.Type.(type) {
+	case *ast.FuncType, *ast.InterfaceType:
+		return false
+	case *ast.Ident:
+		if underlying.Name == "string" || underlying.Name == "int" {
+			return false
+		}
+	}
+	return !s.Assign.IsValid()
 }
 
 // fill sets all exported fields: those that may hold a secret to planted, other strings to text.
@@ -204,8 +238,8 @@ func fillKind(v reflect.Value, text string, err error) {
 func filled(text string, err error) []any {
 	all := make([]any, len(structs))
 	var events []any
-	for i, prototype := range structs {
-		v := reflect.New(reflect.TypeOf(prototype))
+	for i, typ := range structs {
+		v := reflect.New(typ)
 		fill(v.Elem(), text, err)
 		all[i] = v.Interface()
 		if failure, ok := errors.AsType[*nomad.APIError](err); ok && v.Type() == reflect.TypeFor[*nomad.APIError]() {
@@ -320,7 +354,7 @@ func assertNotShown(t *testing.T, text, what string) {
 	t.Helper()
 	for _, form := range shownAs {
 		if i := strings.Index(text, form); i >= 0 {
-			assert.Fail(t, what+" shows a secret", "%s", text[max(0, i-200):min(len(text), i+100)])
+			assert.Fail(t, what+" shows a secret: make the field a nomad.Secret, or give the type Format and MarshalJSON methods that leave it out", "%s", text[max(0, i-200):min(len(text), i+100)])
 			return
 		}
 	}
@@ -404,13 +438,22 @@ func TestRepeatedSecrets(t *testing.T) {
 	}
 }
 
-// TestHostileTextIsEscaped fills all strings with characters that control a terminal.
+// printsItself reports whether a value has a method for printing. Only types that can hold a secret need one.
+func printsItself(value any) bool {
+	switch value.(type) {
+	case fmt.Formatter, fmt.Stringer, error:
+		return true
+	}
+	return false
+}
+
+// TestHostileTextIsEscaped fills all strings with characters that control a terminal, in the types that have a method for printing.
 func TestHostileTextIsEscaped(t *testing.T) {
 	err := callNamed("Members")(t.Context(), testkit.NewClient(t, testkit.WithResponse(500, hostile)))
 	require.Error(t, err)
 	for _, value := range append(filled(hostile, err), err) {
 		name := typeName(value)
-		if slices.Contains(arguments, name) {
+		if isArgument(name) || !printsItself(value) {
 			continue
 		}
 		var text strings.Builder
@@ -433,15 +476,15 @@ func TestJSONIsTheSameInBothPackages(t *testing.T) {
 	err := callNamed("Members")(t.Context(), testkit.NewClient(t, testkit.WithResponse(403, "Permission denied")))
 	require.Error(t, err)
 	values := append(filled("server-1", err), err)
-	for _, prototype := range structs {
-		if reflect.TypeOf(prototype).Kind() == reflect.Map {
+	for _, typ := range structs {
+		if typ.Kind() == reflect.Map {
 			continue // one encodes a nil map as null, the other as {}
 		}
-		values = append(values, reflect.New(reflect.TypeOf(prototype)).Interface())
+		values = append(values, reflect.New(typ).Interface())
 	}
 	for _, value := range values {
 		name := typeName(value)
-		if slices.Contains(arguments, name) {
+		if isArgument(name) {
 			continue
 		}
 		for _, value := range []any{value, []any{reflect.ValueOf(value).Elem().Interface()}} {
