@@ -343,7 +343,8 @@ func (s *settings) survey(ctx context.Context, client *nomad.Client, report *Rep
 		return nil
 	}
 	health, err := client.Agent.Health(ctx)
-	if server.Health = health; health == nil {
+	server.Health = health
+	if health == nil {
 		server.Err = errors.Join(server.Err, err)
 	} else if health.Server == nil { // It passes on what a server sees.
 		server.Health, server.Err = nil, fmt.Errorf("%w: survey: a client agent responds at %s", nomad.ErrInvalidResponse, server.Address)

@@ -161,7 +161,8 @@ func startPulse(ctx context.Context) *pulse {
 	p := &pulse{last: time.Now()}
 	var next func()
 	next = func() {
-		if p.beat(); ctx.Err() == nil {
+		p.beat()
+		if ctx.Err() == nil {
 			time.AfterFunc(time.Second, next)
 		}
 	}

@@ -260,7 +260,9 @@ func (w *watcher[V]) learn(seen map[string]V, now time.Time) (settled []change[V
 			pending[name] = c
 			return
 		}
-		if w.known[name] = c.after; !has(seen, name) {
+		if has(seen, name) {
+			w.known[name] = c.after
+		} else {
 			delete(w.known, name)
 		}
 		c.since = c.since.Round(0)

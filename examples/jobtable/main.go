@@ -48,7 +48,8 @@ func main() {
 func (t *table) run(ctx context.Context, client *nomad.Client, resync time.Duration) {
 	for ctx.Err() == nil {
 		round, cancel := context.WithTimeout(ctx, resync)
-		if err := t.follow(round, client); round.Err() == nil {
+		err := t.follow(round, client)
+		if round.Err() == nil {
 			log.Print(err)
 			time.Sleep(time.Second)
 		}

@@ -132,7 +132,8 @@ func (c *call) rounds(ctx context.Context, do func(context.Context) error) error
 		if err := do(ctx); err != nil && ctx.Err() == nil && err.Error() != "" {
 			c.note("%s", reason(err))
 		}
-		if pause(ctx, every); ctx.Err() != nil {
+		pause(ctx, every)
+		if ctx.Err() != nil {
 			return nil
 		}
 	}

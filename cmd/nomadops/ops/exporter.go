@@ -26,7 +26,8 @@ func export(ctx context.Context, c *call) error {
 	e := newMetricsPage(ctx, c, log)
 	if c.Bool("once") {
 		page, up := e.get(c.Duration("timeout")) // no page if it is interrupted
-		if c.out.Write(page); ctx.Err() != nil {
+		c.out.Write(page)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		return failure(!up)
@@ -56,7 +57,8 @@ func export(ctx context.Context, c *call) error {
 		ReadTimeout: 10 * time.Second, WriteTimeout: c.Duration("timeout") + 10*time.Second, IdleTimeout: 2 * time.Minute}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	log.Info("serving metrics", "url", "http://"+listener.Addr().String()+"/metrics")
-	if err := server.Serve(listener); ctx.Err() == nil {
+	err = server.Serve(listener)
+	if ctx.Err() == nil {
 		return err
 	}
 	return nil

@@ -58,7 +58,8 @@ func printLogs(ctx context.Context, c *call) error {
 	var sources []*source
 	for _, r := range routes {
 		sources = append(sources, &source{printer: p, name: r.name, agent: r, stored: make(chan watch.LogEvent), skipped: make(chan struct{})})
-		if names = append(names, r.name); len(routes) > 1 {
+		names = append(names, r.name)
+		if len(routes) > 1 {
 			p.column = max(p.column, len([]rune(r.name)))
 		}
 	}
@@ -248,7 +249,8 @@ func (s *source) nextTime() time.Time { return s.next.Entry.Time.Add(-s.offset) 
 
 // matches reports whether -grep matches an entry, or the one that a line belongs to.
 func (s *source) matches(e nomad.LogEntry) bool {
-	if pattern := s.printer.pattern; !e.Continues() {
+	if !e.Continues() {
+		pattern := s.printer.pattern
 		e.Time, e.Level = time.Time{}, ""
 		s.matched = pattern.String() == "" || pattern.MatchString(e.String())
 	}

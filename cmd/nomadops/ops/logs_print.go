@@ -135,7 +135,8 @@ func (p *logPrinter) print(s *source, event watch.LogEvent) {
 		fmt.Fprintln(p.call.out, line)
 	}
 	if isEntry {
-		if p.left--; p.left == 0 {
+		p.left--
+		if p.left == 0 {
 			p.done()
 		}
 	}
