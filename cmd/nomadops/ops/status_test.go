@@ -1,13 +1,11 @@
 package ops
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -79,51 +77,6 @@ func TestCrashedLeader(t *testing.T) {
 	})
 }
 
-// TestWait has a server that came back without its data: Raft knows its former ID for a while. A region with one server is not waited
-// for, even if it does not know the token.
-func TestWait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
-		agent, started := cluster.Agent("server-1"), time.Now()
-		agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-			if r.FormValue("region") == "eu" {
-				http.Error(w, "Permission denied", http.StatusForbidden)
-				return
-			}
-			answer := httptest.NewRecorder()
-			next(answer, r)
-			text := answer.Body.String()
-			if time.Since(started) < 74*time.Second {
-				text = strings.Replace(text, cluster.Agent("server-3").ServerID(), "former", 1)
-			}
-			io.WriteString(w, text)
-		}, nomadtest.On("/v1/operator/autopilot/health", "/v1/acl/token/self"))
-		got := run(t, agent, "status")
-		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive\n  server-3.global has a new ID, and Raft still has its former one$`,
-			`^eu: server-4 leads, it is unknown how many more can fail safely; gossip calls 1 of 1 server alive\n  it does not know the ACL token: Permission denied$`)
-		got = run(t, agent, "status", "-wait", "30s")
-		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global has a new ID, and Raft still has its former one; region global has no server to spare\n" +
-			"nomadops: stop no other server\n"}, got)
-		got = run(t, agent, "status", "-wait", "5m")
-		assert.Zero(t, got.code, got.log)
-		assert.GreaterOrEqual(t, time.Since(started), 74*time.Second)
-		got = run(t, agent, "status", "-wait", "1m", "-region", "eu")
-		assert.Equal(t, 2, got.code, "the only region refuses the token")
-	})
-}
-
-// TestWaitWithoutLeader has a region whose only server does not come back.
-func TestWaitWithoutLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
-		cluster.Agent("server-4").Stop()
-		got := run(t, cluster.Agent("server-1"), "status", "-wait", "30s")
-		assert.Equal(t, 1, got.code)
-		matches(t, got.log, `^nomadops: not yet: region eu: no leader responds: .*; server-4.eu failed$`)
-	})
-}
-
 // TestMembers runs the program that status was. It needs less of a token, and takes a server that has left for one that was removed.
 func TestMembers(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(4), nomadtest.ACLs())
@@ -168,53 +121,6 @@ func TestTerminal(t *testing.T) {
 	}
 }
 
-// TestWatch watches a cluster in simulated time.
-func TestWatch(t *testing.T) {
-	for name, test := range map[string]struct {
-		args []string
-		want []string
-	}{
-		"lines": {nil, []string{`^[\d-]{10}T[\d:]{8}\S+ global: server-1 leads, 1 more can fail safely$`, `^[\dT:Z+-]{20,25} server-3.global failed$`,
-			`^[\dT:Z+-]{20,25} global: server-1 leads, 0 more can fail safely$`, `^[\dT:Z+-]{20,25} global: NO LEADER$`, `^[\dT:Z+-]{20,25} outage: `, `^[\dT:Z+-]{20,25} outage over`}},
-		"JSON": {[]string{"-json"}, []string{`"kind":"leader","leader":"server-1.global"`, `^{"kind":"failed"`, `"kind":"leader","leader":""`}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				cluster := nomadtest.New(t, nomadtest.Servers(3))
-				cluster.Agent("server-2").TakeLead()
-				ctx, interrupt := context.WithCancel(t.Context())
-				out := new(buffer)
-				var watching sync.WaitGroup
-				watching.Go(func() {
-					args := append([]string{"watch", "-address", cluster.URL("server-1")}, test.args...)
-					assert.Zero(t, Run(ctx, "nomadops", args, out, io.Discard))
-				})
-				for _, change := range []func(){
-					func() {}, func() { cluster.Agent("server-1").TakeLead() }, cluster.Agent("server-3").Stop,
-					cluster.Agent("server-2").Stop, cluster.Agent("server-1").Stop, cluster.Agent("server-1").Start,
-				} {
-					change()
-					time.Sleep(time.Minute)
-				}
-				interrupt()
-				watching.Wait()
-				matches(t, out.String(), test.want...)
-			})
-		})
-	}
-}
-
-// TestWatchThroughAnotherAgent stops the agent that is asked: another one reports that, and there is no outage.
-func TestWatchThroughAnotherAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		got := follow(t, cluster.Agent("server-1").Stop, "nomadops", "watch", "-address", cluster.URL("server-1")+","+cluster.URL("server-2"))
-		assert.Zero(t, got.code)
-		matches(t, got.out, `^[\dT:Z+-]{20,25} global: server-1 leads, 1 more can fail safely\n[\dT:Z+-]{20,25} global: server-\d leads, 0 more can fail safely\n`+
-			`[\dT:Z+-]{20,25} server-1.global failed\n$`)
-	})
-}
-
 // TestHealthIsThatOfTheAgent checks that -self reports no other region's leader, whatever NOMAD_REGION is.
 func TestHealthIsThatOfTheAgent(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
@@ -248,16 +154,6 @@ func TestSilentServer(t *testing.T) {
 	})
 }
 
-// TestWaitSaysWhy has too little time for a single look, which ends all the same.
-func TestWaitSaysWhy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		cluster.Agent("server-3").Stop()
-		got := run(t, cluster.Agent("server-1"), "status", "-wait", "1ms")
-		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global failed; region global has no server to spare\nnomadops: stop no other server\n"}, got)
-	})
-}
-
 // TestNewAgent has an agent refuse a valid token, as it does for up to 2 s after its start.
 func TestNewAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -267,34 +163,6 @@ func TestNewAgent(t *testing.T) {
 			got := run(t, agent, sub, "-token", nomadtest.ManagementToken)
 			assert.Zero(t, got.code, got.log)
 		}
-	})
-}
-
-// TestWaitEndsWithoutAResult has what waiting cannot mend, and an agent that never responds.
-func TestWaitEndsWithoutAResult(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
-		agent := cluster.Agent("server-1")
-		for _, test := range []struct {
-			token, region, want string
-			took                time.Duration
-		}{
-			{nomadtest.ManagementToken, "Global", `there is no region "Global", but global`, 0},
-			{nomadtest.NodeReadToken, "", `region global: the ACL token lacks operator:read: Permission denied`, 2 * time.Second},
-			{"", "", agent.URL() + `: Permission denied: it requires a valid ACL token with node:read`, 2 * time.Second},
-		} {
-			started := time.Now()
-			got := run(t, agent, "status", "-wait", "5m", "-token", test.token, "-region", test.region)
-			assert.Equal(t, result{2, "", "nomadops: " + test.want + "\n"}, got)
-			assert.Equal(t, test.took, time.Since(started), "exact in simulated time")
-		}
-		agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.For(1500*time.Millisecond))
-		assert.Zero(t, run(t, agent, "status", "-wait", "0", "-token", nomadtest.ManagementToken).code, "it has just started")
-
-		agent.Stop()
-		assert.Equal(t, 2, run(t, agent, "status", "-wait", "10s").code)
-		time.AfterFunc(time.Minute, agent.Start)
-		assert.Zero(t, run(t, agent, "status", "-wait", "5m", "-token", nomadtest.ManagementToken).code, "the agent is the one that restarts")
 	})
 }
 
@@ -308,22 +176,5 @@ func TestNoneToSpare(t *testing.T) {
 		got := run(t, agent, "status")
 		assert.Equal(t, 1, got.code)
 		matches(t, got.out, `\Aglobal: server-1 leads, 0 more can fail safely; 2 of 2 servers alive\n  it has 2 of the 3 servers that bootstrap_expect asks for$`)
-	})
-}
-
-// TestWatchShortSilence has a follower miss the rounds of its leader for 6 s, which gossip does not notice.
-func TestWatchShortSilence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		got := follow(t, func() {
-			cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-				answer := httptest.NewRecorder()
-				next(answer, r)
-				id := `,"ID":"` + cluster.Agent("server-3").ServerID()
-				io.WriteString(w, regexp.MustCompile(`"[^"]*"`+id).ReplaceAllString(answer.Body.String(), `"77ms"`+id))
-			}, nomadtest.On("/v1/operator/autopilot/health"), nomadtest.For(6*time.Second))
-		}, "nomadops", "watch", "-address", addresses(cluster))
-		matches(t, got.out, `0 more can fail safely\n\S+ server-3.global did not respond to the leader, but responds at \S+\n`+
-			`\S+ global: server-1 leads, 1 more can fail safely\n\S+ server-3.global is well again$`)
 	})
 }

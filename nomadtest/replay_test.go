@@ -22,10 +22,10 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// TestExtra plays the scenes of the extra recordings with clusters in memory. It sends the recorded requests in order
+// TestReplay plays the scenes of the extra recordings with clusters in memory. It sends the recorded requests in order
 // and compares status, headers and body. The responses of unstable cases, in which two runs of real agents differed,
 // are not compared. Differences in cases outside inScope are only counted and logged.
-func TestExtra(t *testing.T) {
+func TestReplay(t *testing.T) {
 	t.Parallel()
 	files, err := extras()
 	require.NoError(t, err)

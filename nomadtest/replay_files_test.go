@@ -176,7 +176,7 @@ func loadExtras(folder fs.FS) ([]extra, error) {
 	return all, nil
 }
 
-func TestExtras(t *testing.T) {
+func TestReplayFiles(t *testing.T) {
 	stored, err := extras()
 	require.NoError(t, err)
 	require.Len(t, stored, 2)

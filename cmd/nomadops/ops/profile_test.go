@@ -1,0 +1,82 @@
+package ops
+
+import (
+	"context"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// TestUnnamedAgent profiles an agent without a configured name.
+func TestUnnamedAgent(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cluster := nomadtest.New(t, nomadtest.Debug(), nomadtest.Config("NodeName", ""), nomadtest.ClientAgents(1), nomadtest.Servers(1))
+	assert.Zero(t, run(t, cluster.Agent("server-1"), "profile", "-type", "heap").code)
+	assert.FileExists(t, "server-1-heap.pprof")
+	assert.Zero(t, run(t, cluster.Agent("client-1"), "profile", "-type", "heap").code)
+	assert.FileExists(t, cluster.Agent("client-1").NodeID()[:8]+"-heap.pprof")
+}
+
+// TestProfileOfOneAgent names several agents, one in another region, and one with a token that may not list the members.
+func TestProfileOfOneAgent(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cluster := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Servers(2), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.ClientAgents(1))
+	agent := cluster.Agent("server-1")
+	for args, want := range map[string]string{
+		"-server-id all": `want the name or ID of one agent, and not "all"`, "-node-id all": `want the name or ID of one agent, and not "all"`,
+		"-server-id server-1,server-2": `want the name or ID of one agent, and not "server-1,server-2"`,
+		"-region eu":                   "the agent is in region global: name one in eu with -server-id",
+	} {
+		got := run(t, agent, append([]string{"profile", "-type", "heap", "-token", nomadtest.ManagementToken}, strings.Fields(args)...)...)
+		assert.Equal(t, result{2, "", "nomadops: " + want + "\n"}, got)
+	}
+	for _, args := range []string{"-server-id leader", "-server-id server-2.global", "-node-id " + cluster.Agent("client-1").NodeID()} {
+		got := run(t, agent, append([]string{"profile", "-type", "heap", "-f", "-token", nomadtest.AgentWriteToken}, strings.Fields(args)...)...)
+		assert.Zero(t, got.code, got.log)
+	}
+}
+
+// TestInterruptedProfile says that the agent goes on, and what its next refusal means.
+func TestInterruptedProfile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		agent.Inject(nomadtest.Stall(), nomadtest.On("pprof/"), nomadtest.Times(1)) // as it records
+		ctx, interrupt := context.WithCancel(t.Context())
+		time.AfterFunc(10*time.Second, interrupt)
+		var out, log buffer
+		assert.Equal(t, 1, Run(ctx, "nomadops", []string{"profile", "-seconds", "60", "-address", agent.URL()}, &out, &log))
+		matches(t, log.String(), `server-1 goes on profiling for 50s and refuses another profile until then\n$`)
+		agent.Inject(nomadtest.Status(500, "cpu profiling already in use"), nomadtest.On("pprof/"))
+		matches(t, run(t, agent, "profile").log, "already in use: somebody else's profile has not ended, or one that was interrupted$")
+	})
+	left, err := os.ReadDir(".")
+	require.NoError(t, err)
+	assert.Empty(t, left)
+}
+
+// TestProfileOfHungServer names the server that hangs, and not the one that forwards the request to it.
+func TestProfileOfHungServer(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		args := []string{"profile", "-type", "heap", "-server-id", "server-3", "-address", addresses(cluster)}
+		got := runAs(t, "nomadops", args...)
+		assert.Zero(t, got.code, "only its HTTP hangs: %s", got.log)
+
+		cluster.Agent("server-1").Inject(nomadtest.Stall(), nomadtest.On("pprof/"))
+		started := time.Now()
+		got = runAs(t, "nomadops", args...)
+		assert.Equal(t, result{2, "", "nomadops: server-3: it does not respond at " + cluster.URL("server-3") + ", nor within 2s through " +
+			cluster.URL("server-1") + ": a longer -timeout gives it more time\n"}, got)
+		assert.Equal(t, 4*time.Second, time.Since(started), "exact in simulated time")
+	})
+}

@@ -1,0 +1,81 @@
+package ops
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// TestWatch watches a cluster in simulated time.
+func TestWatch(t *testing.T) {
+	for name, test := range map[string]struct {
+		args []string
+		want []string
+	}{
+		"lines": {nil, []string{`^[\d-]{10}T[\d:]{8}\S+ global: server-1 leads, 1 more can fail safely$`, `^[\dT:Z+-]{20,25} server-3.global failed$`,
+			`^[\dT:Z+-]{20,25} global: server-1 leads, 0 more can fail safely$`, `^[\dT:Z+-]{20,25} global: NO LEADER$`, `^[\dT:Z+-]{20,25} outage: `, `^[\dT:Z+-]{20,25} outage over`}},
+		"JSON": {[]string{"-json"}, []string{`"kind":"leader","leader":"server-1.global"`, `^{"kind":"failed"`, `"kind":"leader","leader":""`}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				cluster.Agent("server-2").TakeLead()
+				ctx, interrupt := context.WithCancel(t.Context())
+				out := new(buffer)
+				var watching sync.WaitGroup
+				watching.Go(func() {
+					args := append([]string{"watch", "-address", cluster.URL("server-1")}, test.args...)
+					assert.Zero(t, Run(ctx, "nomadops", args, out, io.Discard))
+				})
+				for _, change := range []func(){
+					func() {}, func() { cluster.Agent("server-1").TakeLead() }, cluster.Agent("server-3").Stop,
+					cluster.Agent("server-2").Stop, cluster.Agent("server-1").Stop, cluster.Agent("server-1").Start,
+				} {
+					change()
+					time.Sleep(time.Minute)
+				}
+				interrupt()
+				watching.Wait()
+				matches(t, out.String(), test.want...)
+			})
+		})
+	}
+}
+
+// TestWatchThroughAnotherAgent stops the agent that is asked: another one reports that, and there is no outage.
+func TestWatchThroughAnotherAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		got := follow(t, cluster.Agent("server-1").Stop, "nomadops", "watch", "-address", cluster.URL("server-1")+","+cluster.URL("server-2"))
+		assert.Zero(t, got.code)
+		matches(t, got.out, `^[\dT:Z+-]{20,25} global: server-1 leads, 1 more can fail safely\n[\dT:Z+-]{20,25} global: server-\d leads, 0 more can fail safely\n`+
+			`[\dT:Z+-]{20,25} server-1.global failed\n$`)
+	})
+}
+
+// TestWatchShortSilence has a follower miss the rounds of its leader for 6 s, which gossip does not notice.
+func TestWatchShortSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		got := follow(t, func() {
+			cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				answer := httptest.NewRecorder()
+				next(answer, r)
+				id := `,"ID":"` + cluster.Agent("server-3").ServerID()
+				io.WriteString(w, regexp.MustCompile(`"[^"]*"`+id).ReplaceAllString(answer.Body.String(), `"77ms"`+id))
+			}, nomadtest.On("/v1/operator/autopilot/health"), nomadtest.For(6*time.Second))
+		}, "nomadops", "watch", "-address", addresses(cluster))
+		matches(t, got.out, `0 more can fail safely\n\S+ server-3.global did not respond to the leader, but responds at \S+\n`+
+			`\S+ global: server-1 leads, 1 more can fail safely\n\S+ server-3.global is well again$`)
+	})
+}

@@ -1,0 +1,59 @@
+package nomadtest_test
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+func TestErrorOfAProcessThatEndsSaysSo(t *testing.T) {
+	program, err := exec.LookPath("false")
+	if err != nil {
+		t.Skip("there is no program that ends at once")
+	}
+	t.Setenv("NOMAD_BIN", program)
+	for range 20 {
+		_, err := nomadtest.StartProcess(t.Context())
+		require.Error(t, err)
+		assert.Contains(t, err.Error(), "did not come up: it has ended;")
+	}
+}
+
+// TestProcessesAskNobodyElse reads the configuration and the environment with which agents are started. By default, Nomad asks the Consul
+// and the Docker that run on the same machine, and the metadata service of its cloud.
+func TestProcessesAskNobodyElse(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("the program in place of Nomad is a shell script")
+	}
+	program := filepath.Join(t.TempDir(), "nomad")
+	require.NoError(t, os.WriteFile(program, []byte("#!/bin/sh\necho \"$DOCKER_HOST\"\ncat \"$3\"\n"), 0o700)) // its arguments are agent -config FILE
+	t.Setenv("NOMAD_BIN", program)
+	t.Setenv("DOCKER_HOST", "") // so that it is restored
+	os.Unsetenv("DOCKER_HOST")
+	_, err := nomadtest.StartProcess(t.Context(), nomadtest.Both(1))
+	require.Error(t, err)
+	_, printed, _ := strings.Cut(err.Error(), "the end of its log:\n")
+	docker, printed, _ := strings.Cut(printed, "\n")
+	assert.Equal(t, "unix:///nowhere/docker.sock", docker)
+	var config struct {
+		Consul map[string]any
+		Client struct{ Options map[string]string }
+	}
+	require.NoError(t, json.Unmarshal([]byte(printed), &config), printed)
+	address, _ := config.Consul["address"].(string)
+	assert.Regexp(t, "^unix://.*/no-consul.sock$", address)
+	assert.NoFileExists(t, strings.TrimPrefix(address, "unix://"))
+	for _, name := range []string{"auto_advertise", "client_auto_join", "server_auto_join"} {
+		assert.Equal(t, false, config.Consul[name], name)
+	}
+	assert.Equal(t, "env_aws,env_gce,env_azure,env_digitalocean", config.Client.Options["fingerprint.denylist"])
+}
