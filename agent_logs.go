@@ -189,7 +189,7 @@ func (c *caller) explainEmptyLog(ctx context.Context, r *request, err error) err
 	isRefused := func(path string) bool { return errors.Is(c.transport.try(ctx, r, path, r.token), ErrPermissionDenied) }
 	isUnknown := c.hasNewToken(r.token) || isRefused("/v1/agent/self")
 	if !isUnknown && c.region != "" { // The log can come from another region, which has tokens of its own.
-		isUnknown = isRefused("/v1/acl/token/self")
+		isUnknown = isRefused(ownTokenPath)
 	}
 	switch {
 	case ctx.Err() != nil:

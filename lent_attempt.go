@@ -24,7 +24,7 @@ func (c *caller) attemptLent(ctx context.Context, r *request) (*http.Response, e
 	if !errors.Is(err, ErrPermissionDenied) || r.renewed != "" || r.upload.hasBegun() {
 		return res, err
 	}
-	isKnown := func(token string) bool { return c.transport.try(ctx, r, "/v1/acl/token/self", token) == nil }
+	isKnown := func(token string) bool { return c.transport.try(ctx, r, ownTokenPath, token) == nil }
 	if !c.hasNewToken(r.ownToken) || !c.former.isOutdated(r.ownToken, c.currentToken(), isKnown) {
 		return res, err
 	}

@@ -59,6 +59,8 @@ func (ep *endpoint) meaningOf(status int, text string) (kinds []error, hint stri
 		return means("", ErrNoLeader, ErrUnavailable)
 	case status == http.StatusInternalServerError && (lostConnection.MatchString(text) || noLeaderYet.MatchString(text)):
 		return means("", ErrUnavailable)
+	case status == http.StatusNotFound && ep.path == ownTokenPath && invalidToken.MatchString(text): // before Nomad 1.10.1
+		return means("the ACL token is unknown", ErrInvalidToken, ErrPermissionDenied, ErrNotFound)
 	case status != http.StatusNotFound && invalidToken.MatchString(text):
 		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)
 	case has("server error authenticating request"):

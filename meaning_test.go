@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/nomadtest"
 )
 
 // TestMessages checks what people see of a failure that comes with a document. A program reads it with Body.
@@ -70,5 +71,14 @@ func TestMeanings(t *testing.T) {
 		require.ErrorAs(t, err, &api)
 		assert.Equal(t, test.status, api.StatusCode)
 		assert.Equal(t, test.want, meaning(err), "%d %s", test.status, test.body)
+	}
+}
+
+// TestUnknownOwnToken asks about a token that the agent does not know. Older versions say that with another status.
+func TestUnknownOwnToken(t *testing.T) {
+	for _, version := range []string{"1.9.7", "1.11.3"} {
+		client := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Version(version)).Client("server-1", nomad.WithToken(nomadtest.UnknownToken))
+		_, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/acl/token/self"}, nil)
+		assert.ErrorIs(t, err, nomad.ErrPermissionDenied, version)
 	}
 }

@@ -45,6 +45,7 @@ const (
 	regionsPath   = "/v1/regions"
 	healthPath    = "/v1/agent/health"
 	autopilotPath = "/v1/operator/autopilot/health"
+	ownTokenPath  = "/v1/acl/token/self"
 	eventsPath    = "/v1/event/stream"
 )
 

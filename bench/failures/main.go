@@ -34,7 +34,7 @@ type options struct {
 	balancer balancer
 	runs     int
 	chart    string
-	logger *slog.Logger // for failed calls
+	logger   *slog.Logger // for failed calls
 }
 
 func main() {
