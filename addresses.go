@@ -193,7 +193,8 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 	}
 	ctx, end := context.WithCancelCause(agentconn.WithOthers(ctx))
 	waiting := sync.OnceValue(func() period { return newPeriod(ctx) }) // few requests take long enough to need it
-	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting(), r, current, end) })
+	deadline := r.deadline
+	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting(), r, deadline, current, end) })
 	res, err := send(ctx, r)
 	if !r.endless && !checks.Stop() { // what has begun to arrive is read to its end
 		waiting().end()
@@ -209,7 +210,7 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 
 // checkWhile checks the agent while a request waits for it, and ends the request if another agent is in use. A stream on which something arrives needs no
 // check, except to discover servers.
-func (a *agents) checkWhile(waiting context.Context, r *request, current *report, end context.CancelCauseFunc) {
+func (a *agents) checkWhile(waiting context.Context, r *request, deadline time.Time, current *report, end context.CancelCauseFunc) {
 	left := current.use
 	if r.repetition() == atOnce && !r.endless { // the agent may have passed it on to the old leader
 		left = current.term
@@ -230,7 +231,7 @@ func (a *agents) checkWhile(waiting context.Context, r *request, current *report
 		return
 	}
 	select { // the agent may still act on it, but a request of other code has no limit of its own
-	case <-time.After(time.Until(r.deadline)):
+	case <-time.After(time.Until(deadline)):
 		end(&cause{context.DeadlineExceeded, r.settings.timeout})
 	case <-waiting.Done():
 	}

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -92,11 +94,12 @@ var (
 
 // decodeKeyring decodes a Keyring. The error of a decoder could quote a key.
 func decodeKeyring(body []byte, out any) error {
-	const maxFields = 10_000 // fewer than in other documents, because a Secret takes more memory than a string
-	if bytes.Count(body, []byte(":")) > maxFields {
-		return fmt.Errorf("it has more than %d keys and messages", maxFields)
+	// A Secret takes much memory. So that very many stay within the limit, their map does not grow step by step, and the decoder keeps no copies of them to
+	// look for duplicates.
+	if fields := bytes.Count(body, []byte(`":`)); fields > 1000 {
+		out.(*Keyring).Keys = make(map[Secret]int, min(fields, len(body)/8))
 	}
-	if decodeJSON(body, out) != nil {
+	if decodeJSON(body, out, jsontext.AllowDuplicateNames(true)) != nil {
 		return errors.New("it is not the JSON of a keyring")
 	}
 	return nil

@@ -120,6 +120,9 @@ func (c *caller) send(ctx context.Context, r *request, once attempt) (*http.Resp
 		if _, again := r.after(next.err); !again {
 			return next.res, next.err
 		}
+		if r.isBlocking && last.err == nil { // however long it has waited. Its retries do not wait again
+			r.setDeadline(ctx)
+		}
 		last = next
 	}
 }

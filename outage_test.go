@@ -477,3 +477,15 @@ func TestLocalChangeInOutage(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+// TestBlockingQueryThatProxyEnds has a proxy that ends each request after a minute. The retry does not wait for a change, so one more is no use.
+func TestBlockingQueryThatProxyEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t).Agent("server-1")
+		agent.Inject(nomadtest.Delay(time.Minute), nomadtest.On("/v1/jobs"))
+		fault := agent.Inject(nomadtest.Status(http.StatusGatewayTimeout, ""), nomadtest.On("/v1/jobs"))
+		_, err := agent.Client().Do(t.Context(), &nomad.Request{Path: "/v1/jobs", Query: url.Values{"index": {"7"}}}, nil)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.Equal(t, 2, fault.Hits())
+	})
+}

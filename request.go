@@ -202,13 +202,10 @@ func (r *request) newBody() (io.ReadCloser, error) {
 	return nil, nil
 }
 
-// setDeadline sets when there is no time left to send the request again: after the limit of WithTimeout, or with the context. A blocking query has its wait on
-// top, because a retry does not wait again. A profile has not: a retry would need all of its duration.
+// setDeadline sets when there is no time left to send the request again: after the limit of WithTimeout, or with the context. The wait of a profile is not
+// added, because a retry would need all of it.
 func (r *request) setDeadline(ctx context.Context) {
 	r.deadline = time.Now().Add(r.settings.timeout)
-	if r.isBlocking {
-		r.deadline = r.deadline.Add(r.wait)
-	}
 	if callers, ok := ctx.Deadline(); ok && callers.Before(r.deadline) {
 		r.deadline = callers
 	}

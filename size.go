@@ -14,7 +14,7 @@ const smallResponse = 1 << 20
 // for each of these numbers of bytes.
 const (
 	bytesPerEntry = 256 // an object, a list, or an element of a list
-	bytesPerField = 32  // a field of an object
+	bytesPerField = 26  // a field of an object
 )
 
 // checkValues returns an error if a document has so many values that decoding it could take more than ten times limit in memory. It leaves all other faults of
