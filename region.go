@@ -2,7 +2,6 @@ package nomad
 
 import (
 	"context"
-
 	"fmt"
 	"net/http"
 	"net/url"

@@ -3,7 +3,6 @@ package nomad
 import (
 	"context"
 	"errors"
-
 	"math/rand/v2"
 	"net/http"
 	"strings"
