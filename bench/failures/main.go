@@ -5,7 +5,7 @@
 //
 //	NOMAD_BIN=/path/to/nomad go run ./failures -chart chart.svg
 //
-// It requires Linux and HAProxy, starts everything on loopback, and takes two and a half minutes for each run.
+// It requires Linux and HAProxy, starts everything on loopback, and takes three minutes for each run.
 package main
 
 import (
