@@ -97,7 +97,7 @@ func (a *agents) ask(ctx context.Context, r *request, send attempt) (*http.Respo
 		return send(ctx, r)
 	}
 	var err error
-	for i := 0; i < len(a.urls()); i++ { // the first check can discover more
+	for i := 0; i < len(a.urls()); i++ { //nolint:intrange // the first check can discover more
 		var res *http.Response
 		res, err = a.askInUse(ctx, r, send)
 		if others, _ := r.after(err); !others || ctx.Err() != nil {
