@@ -94,6 +94,9 @@ func TestTooManyValues(t *testing.T) {
 
 // TestResponseSize checks the size limit of plain and compressed responses.
 func TestResponseSize(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it sends large responses, which is slow with the race detector")
+	}
 	t.Parallel()
 	exact := `["` + strings.Repeat("a", 996) + `"]`
 	for _, test := range []struct {

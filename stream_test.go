@@ -330,6 +330,9 @@ func TestLimitOfEmptyStreams(t *testing.T) {
 
 // TestLongStream reads 100 MB of log and checks that memory use does not grow.
 func TestLongStream(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it reads a long stream, which is slow with the race detector")
+	}
 	const frames, perFrame = 1600, 64 << 10
 	line := strings.Repeat("x", 127) + "\n"
 	text := strings.Repeat(line, perFrame/len(line))

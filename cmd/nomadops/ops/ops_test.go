@@ -333,6 +333,9 @@ func TestFormerFolders(t *testing.T) {
 }
 
 func TestFormerPrograms(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs each subcommand once more, in real time")
+	}
 	t.Chdir(t.TempDir())
 	for _, r := range formerRuns {
 		t.Run(r.name+" "+r.args, func(t *testing.T) {
