@@ -83,20 +83,21 @@ func (t *transport) isBeingStopped(ctx context.Context, r *request) bool {
 	if t.ask(ctx, r, healthPath, &health) == nil && health.Server != nil {
 		return false // a server needs nobody to pass its requests on
 	}
-	for range questions {
+	for passed, dropped := 0, 0; passed < questions && dropped < questions; {
 		var regions []string
 		err := t.ask(ctx, r, regionsPath, &regions)
-		if err == nil && len(regions) > 0 {
-			continue
-		}
-		// An agent that is being stopped reports no errors. A proxy that has lost the agent has a status above 500.
-		if response, ok := errors.AsType[*APIError](err); ok {
+		response, isResponse := errors.AsType[*APIError](err)
+		switch {
+		case err == nil && len(regions) > 0:
+			passed++
+		case isResponse: // An agent that is being stopped reports no errors. A proxy that has lost the agent has a status above 500.
 			return response.StatusCode > http.StatusInternalServerError
+		case agentconn.IsLost(err): // by a proxy, or by an agent that closes its connections one by one, and then takes no new one
+			dropped++
+			sleep(ctx, 10*time.Millisecond)
+		default:
+			return ctx.Err() != nil || showsOutage(err)
 		}
-		if agentconn.IsLost(err) { // by a proxy, or by an agent that has just ended and takes no new connection
-			err = t.ask(ctx, r, regionsPath, &regions)
-		}
-		return ctx.Err() != nil || showsOutage(err)
 	}
 	return false
 }

@@ -2,10 +2,13 @@ package nomad_test
 
 import (
 	"errors"
+	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 
@@ -177,5 +180,26 @@ func TestNothingThere(t *testing.T) {
 		_, err := client.Do(t.Context(), &nomad.Request{Method: row.method, Path: path, Query: values}, &raw)
 		assert.NoError(t, err, row.path)
 		assert.Equal(t, row.body, string(raw), row.path)
+	}
+}
+
+// TestAgentEndsDuringQuestions has a client agent that closes several connections before it refuses new ones, and a proxy that drops all questions.
+func TestAgentEndsDuringQuestions(t *testing.T) {
+	for lost, want := range map[int]error{5: nomad.ErrOutcomeUnknown, 1000: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+				if r.Method == http.MethodPut {
+					return &http.Response{StatusCode: 200, Header: http.Header{"Vary": {"Accept-Encoding"}, "X-Nomad-Index": {"0"}}, Body: http.NoBody}, nil
+				}
+				lost--
+				if lost >= 0 {
+					return nil, io.EOF
+				}
+				return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
+			})
+			client := clientOf(t, nomad.WithHTTPClient(&http.Client{Transport: agent}))
+			_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/namespace"}, nil)
+			assert.ErrorIs(t, err, want)
+		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/realcluster"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // start starts three servers with TLS and ACLs, and a client agent.
@@ -59,15 +61,20 @@ func TestDiscovery(t *testing.T) {
 	for i, old := range cluster.Servers() {
 		added, err := cluster.AddServer()
 		require.NoError(t, err)
-		time.Sleep(20 * time.Second) // Autopilot lets it vote after 10 s
+		client, err := added.Client()
+		require.NoError(t, err)
+		mayStop := func() bool { return survey.MayStop(ctx, client, "global") == nil }
+		require.Eventually(t, mayStop, 2*time.Minute, time.Second)
 		old.Stop()
 		if i == 1 {
 			node.Stop()
 		}
-		time.Sleep(8 * time.Second)
-		client, err := added.Client()
-		require.NoError(t, err)
-		require.NoError(t, client.Agent.ForceLeave(ctx, old.Name+".global"))
+		hasFailed := func() bool {
+			members, err := client.Agent.Members(ctx)
+			return err == nil && !slices.ContainsFunc(members.Members, func(m nomad.Member) bool { return m.Name == old.Name+".global" && m.Status == nomad.StatusAlive })
+		}
+		require.Eventually(t, hasFailed, 2*time.Minute, time.Second)
+		require.NoError(t, client.Agent.ForceLeave(ctx, old.Name+".global", nomad.RemoveFromMembers()))
 		client.Close()
 	}
 	time.Sleep(5 * time.Second)
