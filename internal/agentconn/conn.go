@@ -269,7 +269,7 @@ func (c *conn) timeout() {
 	a := c.agent
 	a.mu.Lock()
 	isIdle, isLast := c.isIdle.Load(), a.usable == 1
-	if !isIdle {
+	if !isIdle || !isLast { // at once, so that two connections whose time is over together do not both take the other for the last one
 		c.releaseSlot()
 	}
 	a.mu.Unlock()
