@@ -151,7 +151,10 @@ func retryAfter(header http.Header) time.Duration {
 }
 
 // isResponse reports whether an error is a response.
-func isResponse(err error) bool { return errors.As(err, new(*APIError)) }
+func isResponse(err error) bool {
+	_, ok := errors.AsType[*APIError](err)
+	return ok
+}
 
 // showsOutage reports whether the error of a question says that the agent or its leader cannot be reached. A question that is refused or dropped says nothing:
 // a proxy may limit the rate of requests, or forward only some paths.
