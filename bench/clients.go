@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	official "github.com/hashicorp/nomad/api"
 
@@ -20,17 +21,24 @@ var clients = []struct {
 	name    string
 	connect func(url string) (client, error)
 }{
-	{"this client", connectThis},
-	{"official, through this client", connectLent},
+	{"this client", func(url string) (client, error) { return connectThis(nomad.WithAddress(url)) }},
+	{"this client, with failover", func(url string) (client, error) { return connectThis(withFailover(url)) }},
+	{"official, through this client", func(url string) (client, error) { return connectLent(nomad.WithAddress(url)) }},
+	{"official, through this client, with failover", func(url string) (client, error) { return connectLent(withFailover(url)) }},
 	{"official, tuned transport", func(url string) (client, error) { return connectOfficial(url, tuned()) }},
 	{"official client", func(url string) (client, error) { return connectOfficial(url, nil) }},
 }
 
 // tunedColumn is the client that the others are compared with.
-const tunedColumn = 2
+const tunedColumn = 4
 
-func connectThis(url string) (client, error) {
-	c, err := nomad.NewClient(nomad.WithAddress(url))
+// withFailover gives a Client two addresses of the same agent. Its calls take the same way as with the addresses of several servers.
+func withFailover(url string) nomad.Option {
+	return nomad.WithAddresses(url, strings.Replace(url, "127.0.0.1", "localhost", 1))
+}
+
+func connectThis(addresses nomad.Option) (client, error) {
+	c, err := nomad.NewClient(addresses)
 	if err != nil {
 		return client{}, err
 	}
@@ -40,12 +48,12 @@ func connectThis(url string) (client, error) {
 	}, func() { c.Close() }}, nil
 }
 
-func connectLent(url string) (client, error) {
-	own, err := nomad.NewClient(nomad.WithAddress(url))
+func connectLent(addresses nomad.Option) (client, error) {
+	own, err := nomad.NewClient(addresses)
 	if err != nil {
 		return client{}, err
 	}
-	c, err := connectOfficial(url, own.HTTPClient())
+	c, err := connectOfficial(own.Address(), own.HTTPClient())
 	c.close = func() { own.Close() }
 	return c, err
 }

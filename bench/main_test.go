@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,6 +51,22 @@ func TestClients(t *testing.T) {
 		client.close()
 		assert.Equal(t, c.name == "official client", encoding == "gzip", "%s accepts %q", c.name, encoding)
 	}
+}
+
+// TestWithFailover checks that the calls of these columns take the way of a Client with several addresses.
+func TestWithFailover(t *testing.T) {
+	cluster := nomadtest.New(t)
+	var paths sync.Map
+	cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		paths.Store(r.URL.Path, true)
+		next(w, r)
+	})
+	client, err := connectLent(withFailover(cluster.URL("server-1")))
+	require.NoError(t, err)
+	defer client.close()
+	require.NoError(t, client.call(t.Context()))
+	_, isChecked := paths.Load("/v1/status/peers")
+	assert.True(t, isChecked, "only a Client with several addresses checks its agent")
 }
 
 func TestMeasure(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"io"
 	"math"
 	"strconv"
+	"strings"
 )
 
 // printTable prints what was measured in Markdown.
@@ -14,7 +15,7 @@ func printTable(out io.Writer, agent, where string, table [][]cell) {
 	for _, client := range clients {
 		fmt.Fprintf(out, " %s |", client.name)
 	}
-	fmt.Fprint(out, "\n|---|---|---|---|---|\n")
+	fmt.Fprintf(out, "\n|---|%s\n", strings.Repeat("---|", len(clients)))
 	for i, row := range table {
 		fmt.Fprintf(out, "| %s |", grouped(float64(loads[i].goroutines)))
 		for column, c := range row {
