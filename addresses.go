@@ -49,18 +49,6 @@ func newPeriod(within context.Context) period {
 	return period{ctx, end}
 }
 
-// lazyPeriod is a period that is made when it is first needed. It takes one allocation, where sync.OnceValue takes three.
-type lazyPeriod struct {
-	within context.Context
-	once   sync.Once
-	period period
-}
-
-func (l *lazyPeriod) get() period {
-	l.once.Do(func() { l.period = newPeriod(l.within) })
-	return l.period
-}
-
 // rank says how useful an agent is. A higher one is better.
 type rank int
 
@@ -204,12 +192,12 @@ func (a *agents) askInUse(ctx context.Context, r *request, send attempt) (*http.
 		return nil, failure{error: checked.err, unsent: true, passes: true}
 	}
 	ctx, end := context.WithCancelCause(agentconn.WithOthers(ctx))
-	waiting := &lazyPeriod{within: ctx} // few requests take long enough to need it
+	waiting := sync.OnceValue(func() period { return newPeriod(ctx) }) // few requests take long enough to need it
 	deadline := r.deadline
-	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting.get(), r, deadline, current, end) })
+	checks := time.AfterFunc(time.Second, func() { a.checkWhile(waiting(), r, deadline, current, end) })
 	res, err := send(ctx, r)
 	if !r.endless && !checks.Stop() { // what has begun to arrive is read to its end
-		waiting.get().end()
+		waiting().end()
 	}
 	if res == nil {
 		end(nil)
