@@ -3,7 +3,7 @@
 //	go run .                           # on an agent in memory
 //	NOMAD_BIN=/path/to/nomad go run .  # on a real agent, which it starts on loopback
 //
-// It ends a minute after the time of -for at the latest, which by default is 75 s.
+// It ends 45 s after the time of -for at the latest, which by default is 75 s.
 package main
 
 import (
@@ -37,7 +37,7 @@ func main() {
 	}
 	log.SetOutput(io.Discard)                                                              // net/http logs each connection that the agent refuses
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM) // or a real agent would go on
-	limit := *span + time.Minute
+	limit := *span + 45*time.Second
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("it is not done after %v: the machine is too busy to measure anything", limit))
 	err := run(ctx, os.Stdout, turn, *span)
 	cancel()
