@@ -80,8 +80,8 @@ func (c *Client) With(opts ...Option) (*Client, error) {
 	return derived, nil
 }
 
-// Close closes idle connections and makes new requests fail with ErrClosed. Requests that have been sent and open streams continue. On a
-// Client from With it does nothing. The error is always nil.
+// Close closes idle connections and makes new requests fail with ErrClosed. Requests that have been sent and open streams continue, but
+// without retries and failover. On a Client from With it does nothing. The error is always nil.
 func (c *Client) Close() error {
 	if !c.shared {
 		c.transport.close()
@@ -154,6 +154,8 @@ func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, erro
 //
 // WithTimeout limits blocking queries, and requests that wait for an agent which is no longer in use. All others end with their context.
 // After Close, requests fail with ErrClosed.
+//
+// WebSockets, which the official client uses for alloc exec and job actions, do not work through it.
 func (c *Client) HTTPClient() *http.Client {
 	lent := c.transport.http
 	lent.Transport = &lentTransport{c.caller}
