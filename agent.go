@@ -16,8 +16,24 @@ import (
 
 // Agent has the methods for the endpoints of /v1/agent.
 //
-// Each method ends with its context, or fails with context.DeadlineExceeded after the timeout of WithTimeout. If the agent refuses the token, the
-// error is ErrPermissionDenied. If the agent cannot be reached, it is ErrUnavailable.
+// Each method ends with its context, or fails with [context.DeadlineExceeded] after the timeout of
+// [WithTimeout]. If the agent refuses the token, the error is [ErrPermissionDenied]. If the agent
+// cannot be reached, it is [ErrUnavailable].
+//
+// # Which agent gets a call
+//
+// A Client with one address sends every call there. With [WithAddresses] or [WithDiscovery], most
+// calls go to the agent in use, which is the first one until the Client fails over to another.
+//
+// Calls that read or change the settings of one agent never fail over. These are [Agent.Servers],
+// [Agent.UpdateServers], [Agent.Reload], [Agent.Schedulers], [Agent.SchedulerConfig] and
+// [Agent.UpdateSchedulerConfig]. They go to the first address, and move on to the next one only if
+// an agent answers that it lacks the required role. Discovered servers come after the addresses
+// that you gave. If the agent cannot be reached, the error is [ErrUnavailable].
+//
+// To send any call to one particular agent, make a copy of the Client with only that address:
+//
+//	one, err := client.With(nomad.WithAddress("10.0.0.5:4646"))
 type Agent struct{ client *Client }
 
 // Format prints the address of the agent.
@@ -26,6 +42,8 @@ func (a Agent) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "nomad.Agent(%s)", a
 var serversEndpoint = &endpoint{name: "Servers", method: http.MethodGet, path: "/v1/agent/servers", role: "client", acl: "agent:read"}
 
 // Servers returns the RPC addresses (host:port) of the servers that a client agent knows.
+//
+// The call goes to the first client agent among the Client's addresses, and does not fail over.
 //
 // It requires a client agent (ErrClientOnly) and the ACL capability agent:read.
 //
@@ -45,6 +63,10 @@ var updateServersEndpoint = &endpoint{name: "UpdateServers", method: http.Method
 //
 // An address is host:port, or a host for the default port 4647. The agent drops addresses that it cannot reach. If none is left, the
 // error is ErrInvalidArgument.
+//
+// The call goes to the first client agent among the Client's addresses, and does not fail over. It
+// also reaches an agent that has lost all its servers. With ACLs, such an agent accepts only a
+// token that it has seen before, because it cannot ask a server about a new one.
 //
 // It requires a client agent (ErrClientOnly) and the ACL capability agent:write.
 //
@@ -98,6 +120,14 @@ var joinEndpoint = &endpoint{name: "Join", method: http.MethodPut, path: "/v1/ag
 // An agent tries each IP address for up to 30 s, so each argument adds 30 s to the timeout. For a host name with several IP
 // addresses, set a longer timeout with WithTimeout.
 //
+// The call goes to the agent in use and fails over, so any of the Client's servers may be the one
+// that joins. To make one particular server join, such as a new one, use a copy of the Client with
+// only its address:
+//
+//	one, err := client.With(nomad.WithAddress("10.0.0.5:4646"))
+//	// Handle the error.
+//	result, err := one.Agent.Join(ctx, "10.0.0.2:4648")
+//
 // It requires a server (ErrServerOnly). From Nomad 2.1 on it also requires the ACL capability agent:write, and Nomad 2.0.4 warns without it.
 //
 // Endpoint: PUT /v1/agent/join
@@ -139,12 +169,21 @@ var forceLeaveEndpoint = &endpoint{name: "ForceLeave", method: http.MethodPut, p
 //
 // node is the full name of a member in any region, such as server-2.global. Nomad silently ignores a name that it does not know.
 //
+// Removing a server from Raft needs a leader. In a region that has lost its quorum, ForceLeave
+// returns nil and changes the list of members, but Raft keeps the server and the region stays down.
+// So check [Status.Leader] first, and without a leader follow Nomad's guide to [outage recovery].
+// The leader removes the server shortly after the call, which [Status.Peers] then shows.
+//
 // A server that is alive comes back after a few seconds. A retry could hit a server that has recovered in the meantime: use
 // WithRetries(0) to avoid that.
+//
+// The call goes to the agent in use, and fails over to another server.
 //
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //
 // Endpoint: PUT /v1/agent/force-leave
+//
+// [outage recovery]: https://developer.hashicorp.com/nomad/docs/manage/outage-recovery
 func (a *Agent) ForceLeave(ctx context.Context, node string, opts ...ForceLeaveOption) error {
 	node = strings.TrimSpace(node)
 	if !strings.Contains(node, ".") { // an agent ignores a name that it does not know
@@ -166,6 +205,8 @@ var reloadEndpoint = &endpoint{name: "Reload", method: http.MethodPut, path: "/v
 // runs, such as the log level and TLS certificates.
 //
 // The error reports only some of the settings that the agent cannot use. The agent's log has all of them.
+//
+// The call goes to the Client's first address, and does not fail over.
 //
 // It requires Nomad 2.0.3 or later (ErrUnsupported) and the ACL capability agent:write.
 //
@@ -248,6 +289,13 @@ var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: "/v
 //
 // If the agent does not have a role, the error is ErrServerOnly or ErrClientOnly. Health does not wait for an agent that is
 // down, as with FailFast.
+//
+// The call goes to the agent in use and fails over, so a healthy result may come from another agent
+// than the first. To check one particular agent, use a copy of the Client with only its address:
+//
+//	one, err := client.With(nomad.WithAddress("10.0.0.5:4646"))
+//	// Handle the error.
+//	health, err := one.Agent.Health(ctx)
 //
 // It requires no ACL token.
 //

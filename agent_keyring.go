@@ -108,6 +108,8 @@ func decodeKeyring(body []byte, out any) error {
 
 // ListKeys returns the gossip encryption keys of the servers of all regions. It fails if a server does not respond.
 //
+// The call goes to the agent in use, and fails over to another server.
+//
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //
 // Endpoint: GET /v1/agent/keyring/list
@@ -120,6 +122,8 @@ func (a *Agent) ListKeys(ctx context.Context) (*Keyring, error) {
 // The key is 16, 24 or 32 random bytes in base64, as "nomad operator gossip keyring generate" prints them. If the call fails, some servers
 // may still have received the key.
 //
+// The call goes to the agent in use, and fails over to another server.
+//
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //
 // Endpoint: PUT /v1/agent/keyring/install
@@ -131,6 +135,8 @@ func (a *Agent) InstallKey(ctx context.Context, key Secret) (*Keyring, error) {
 //
 // First check with ListKeys that all servers have the key: Keyring.Keys[key] equals Keyring.NumNodes.
 //
+// The call goes to the agent in use, and fails over to another server.
+//
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //
 // Endpoint: PUT /v1/agent/keyring/use
@@ -141,6 +147,8 @@ func (a *Agent) UseKey(ctx context.Context, key Secret) (*Keyring, error) {
 // RemoveKey removes a gossip encryption key from the servers of all regions.
 //
 // The key that is in use cannot be removed. If the call fails for another reason, some servers may have removed the key.
+//
+// The call goes to the agent in use, and fails over to another server.
 //
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //

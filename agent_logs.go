@@ -32,6 +32,9 @@ var monitorEndpoint = &endpoint{name: "Monitor", method: http.MethodGet, path: "
 //
 // A client agent cannot send the log of a server (ErrServerOnly). No agent can send the log of a node in another region (ErrUnsupported).
 //
+// The call goes to the agent in use, and fails over until the stream has begun. Set a [Target] to
+// get the log of one particular agent.
+//
 // It requires the ACL capability agent:read.
 //
 // Endpoint: GET /v1/agent/monitor
@@ -70,6 +73,9 @@ var monitorExportEndpoint = &endpoint{name: "MonitorExport", method: http.Method
 // MonitorExport streams the stored log of an agent, from its log file or from systemd's journal, to its end.
 //
 // Only a server itself can send its stored log. For any other server, the error is ErrUnsupported.
+//
+// The call goes to the agent in use, and fails over until the stream has begun. To get the log of
+// one particular agent, use a copy of the Client with only its address, or [OnNode].
 //
 // It requires Nomad 1.10.4 or later (ErrUnsupported) and the ACL capability agent:read.
 //

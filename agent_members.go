@@ -203,6 +203,8 @@ var withTags = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(lenient.DecodeTe
 // Failed servers stay in the list for 72 hours, and servers that have left for 24 hours. Before Nomad 2.0, Autopilot marks a failed server
 // as left within seconds.
 //
+// The call goes to the agent in use, and fails over to another one.
+//
 // It requires the ACL capability node:read.
 //
 // Endpoint: GET /v1/agent/members

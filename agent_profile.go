@@ -48,6 +48,9 @@ var profileEndpoint = &endpoint{name: "Profile", method: http.MethodGet, path: "
 //
 // It returns after the duration of the profile, which is added to the timeout.
 //
+// The call goes to the agent in use, and fails over only if that agent has not received it. Set a
+// [Target] to profile one particular agent.
+//
 // It requires the ACL capability agent:write. On a cluster without ACLs it requires the setting enable_debug on the target instead.
 //
 // Endpoint: GET /v1/agent/pprof/<type>

@@ -56,6 +56,8 @@ var schedulersEndpoint = &endpoint{name: "Schedulers", method: http.MethodGet, p
 
 // Schedulers returns the scheduler workers of a server.
 //
+// The call goes to the first server among the Client's addresses, and does not fail over.
+//
 // It requires a server (ErrServerOnly) and the ACL capability agent:read.
 //
 // Endpoint: GET /v1/agent/schedulers
@@ -92,6 +94,8 @@ var schedulerConfigEndpoint = &endpoint{name: "SchedulerConfig", method: http.Me
 
 // SchedulerConfig returns the configuration of a server's scheduler workers.
 //
+// The call goes to the first server among the Client's addresses, and does not fail over.
+//
 // It requires a server (ErrServerOnly) and the ACL capability agent:read.
 //
 // Endpoint: GET /v1/agent/schedulers/config
@@ -105,6 +109,8 @@ var updateSchedulerConfigEndpoint = &endpoint{name: "UpdateSchedulerConfig", met
 // configuration.
 //
 // Nomad can ignore new EnabledSchedulers if NumSchedulers stays the same. Then the error is ErrNotApplied.
+//
+// The call goes to the first server among the Client's addresses, and does not fail over.
 //
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //

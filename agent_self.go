@@ -98,6 +98,14 @@ func decodeSelf(body []byte, out any) error {
 
 // Self returns an agent's configuration, its entry in the gossip pool and its state.
 //
+// The call goes to the agent in use and fails over. While a local client agent is down, the result
+// may therefore describe a server, which has no node ID. To ask one particular agent, use a copy of
+// the Client with only its address:
+//
+//	one, err := client.With(nomad.WithAddress("10.0.0.5:4646"))
+//	// Handle the error.
+//	self, err := one.Agent.Self(ctx)
+//
 // It requires the ACL capability agent:read.
 //
 // Endpoint: GET /v1/agent/self

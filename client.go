@@ -173,8 +173,9 @@ func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, erro
 //
 //	official, err := api.NewClient(&api.Config{Address: c.Address(), HttpClient: c.HTTPClient()})
 //
-// Requests to the address that Address returns go to the agent in use. With WithAddresses, requests to another address of the list go to
-// that agent only.
+// Requests to the address that Address returns go to the agent in use, except for those that
+// configure one agent (see [Agent]). With WithAddresses, requests to another address of the list go
+// to that agent only.
 //
 // A request without a token, namespace or region gets the Client's own, and also its headers. A token that the request carries is sent as it
 // is. There is one exception: if that token has expired or was deleted, and the file of WithTokenFile has a new one in its place, the request
@@ -183,9 +184,10 @@ func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, erro
 // Other hosts never get the Client's token, password or headers. The official client asks a node directly for the logs of an allocation. If
 // such a request lacks one of these credentials, it fails, and the official client then asks the agent in use.
 //
-// Requests have no timeout of their own, so give them a context. WithTimeout only limits their retries, blocking queries, and requests that
-// wait for an agent which is no longer in use. A response is returned after its first 64 MiB have arrived, unless it is a stream.
-// After Close, requests fail with ErrClosed.
+// Requests have no timeout of their own, so give them a context. WithTimeout only limits their
+// retries, blocking queries, and requests that wait for one of several agents and cannot move to
+// another. A response is returned after its first 64 MiB have arrived, unless it is a stream. After
+// Close, requests fail with ErrClosed.
 //
 // WebSockets, which the official client uses for alloc exec and job actions, do not work through it.
 func (c *Client) HTTPClient() *http.Client { return c.transport.Client() }

@@ -124,7 +124,8 @@ func WithAddress(addr string) Option {
 // another agent and stays there. A request that fails is sent to another agent, unless it could take effect twice. A request that
 // takes long is not cut short: while it waits, the Client probes whether the agent still responds and sees a leader.
 //
-// Methods such as Self and Monitor report on whichever agent the Client is using.
+// Methods such as [Agent.Self] and [Agent.Monitor] report on whichever agent the Client is using.
+// Calls that configure one agent, such as [Agent.UpdateServers], do not fail over: see [Agent].
 //
 // An agent of another region would register jobs in its own, so it is refused: the Client compares the servers that the agents name. If the
 // first address is down at the start, the name of the region decides, from TLS.ServerName or WithRegion. Without a name, it is an error if the

@@ -52,7 +52,9 @@ func (t *Transport) attempt(ctx context.Context, r *request, to *agent) result {
 	a := newAttempt(ctx, r, to)
 	r.knewNomad = t.monitor.isNomad(r.config)
 	t.monitor.watch(a)
-	if r.blocking > 0 && !r.isOwn { // The methods of package nomad have the timeout in their context.
+	// The methods of package nomad have the timeout in their context. A request about one agent needs
+	// it too, because the monitor does not end it when that agent hangs.
+	if !r.isOwn && (r.blocking > 0 || r.isAboutOneAgent && r.route.configuresAgent) {
 		left := r.timeout() - time.Since(r.began)
 		defer time.AfterFunc(left, func() { a.cancel(&cause{context.DeadlineExceeded, r.timeout()}) }).Stop()
 	}

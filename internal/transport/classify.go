@@ -70,7 +70,9 @@ func hasMark(header http.Header) bool {
 // classify makes an error of a response that reports a failure. It considers who has sent the response, and the token of the request.
 func (r *request) classify(res *http.Response, text string) *StatusError {
 	start := text[:min(len(text), maxErrorBody)]
-	kinds, hint := r.Endpoint.Classify(res.StatusCode, start)
+	endpoint := r.Endpoint
+	endpoint.Role = cmp.Or(endpoint.Role, r.route.role)
+	kinds, hint := endpoint.Classify(res.StatusCode, start)
 	if strings.HasPrefix(strings.TrimSpace(start), "{") { // It may be a variable with its secrets.
 		doc, _ := documentOf(start)
 		start = doc.message()
@@ -96,7 +98,7 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 
 // isFromProxy reports whether a response lacks Nomad's mark, although the responses of its agent are known to have it. The task API's socket sends no mark.
 func (r *request) isFromProxy(header http.Header) bool {
-	if r.agent == nil || r.pinned != nil || r.acceptsNotFound || r.config.Socket != "" {
+	if r.agent == nil || r.acceptsNotFound || r.config.Socket != "" {
 		return false
 	}
 	isFromNomad := hasMark(header) || header.Get(indexHeader) != ""

@@ -69,6 +69,9 @@ func (m *monitor) rankOf(a *agent) (rank, error) {
 // pick returns the agent that gets a request first. While it is open whether the agent in use stays so, it waits. An error says why the agent did not get the
 // request. Requests call it.
 func (m *monitor) pick(ctx context.Context, r *request) (*agent, error) {
+	if r.isAboutOneAgent {
+		return r.pinned, m.verifyPinned(ctx, r)
+	}
 	if r.pinned != nil || !m.hasChoice {
 		return cmp.Or(r.pinned, m.inUse.Load()), nil
 	}

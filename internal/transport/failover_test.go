@@ -89,9 +89,9 @@ func TestSeveralAddresses(t *testing.T) {
 						return
 					}
 					for _, agent := range cluster.Agents() {
-						agent.Inject(registersJob, nomadtest.On("/v1/agent/schedulers/config"))
+						agent.Inject(registersJob, nomadtest.On("/v1/job/web"))
 					}
-					_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/agent/schedulers/config"}, nil)
+					_, err := client.Do(t.Context(), &nomad.Request{Method: "PUT", Path: "/v1/job/web"}, nil)
 					if row.put {
 						require.NoError(t, err)
 						return
@@ -115,11 +115,11 @@ func TestSeveralAddressesDeadline(t *testing.T) {
 		require.NoError(t, err)
 		for i, put := range []func(ctx context.Context) error{
 			func(ctx context.Context) error {
-				_, err := client.Do(ctx, &nomad.Request{Method: "PUT", Path: "/v1/agent/reload"}, nil)
+				_, err := client.Do(ctx, &nomad.Request{Method: "PUT", Path: "/v1/job/web"}, nil)
 				return err
 			},
 			func(ctx context.Context) error {
-				req, err := http.NewRequestWithContext(ctx, "PUT", client.Address()+"/v1/agent/reload", nil)
+				req, err := http.NewRequestWithContext(ctx, "PUT", client.Address()+"/v1/job/web", nil)
 				require.NoError(t, err)
 				res, err := client.HTTPClient().Do(req)
 				if err == nil {
@@ -129,6 +129,7 @@ func TestSeveralAddressesDeadline(t *testing.T) {
 			},
 		} {
 			cluster.Agents()[i].Inject(nomadtest.Stall())
+			cluster.Agents()[i+1].Inject(registersJob, nomadtest.On("/v1/job/web"), nomadtest.Times(1))
 			for _, want := range []error{context.DeadlineExceeded, nil} {
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				assert.ErrorIs(t, put(ctx), want)

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -73,40 +72,4 @@ func (m *monitor) awaitsLocalAgent() bool {
 	}
 	first := m.region.given[0]
 	return m.mayReturn() && !first.isSuspect() && (endsSoon(&first.probe) || endsSoon(&m.local.probe))
-}
-
-// pinToOwnNode sends a request about the agent's own node only to the first address. Any other agent
-// would answer for another node.
-func (s *retrier) pinToOwnNode(ctx context.Context) error {
-	r := s.request
-	if !r.route.isForOwnNode || r.pinned != nil || !s.monitor.hasChoice {
-		return nil
-	}
-	var sent struct{ NodeID string }
-	if err := r.decodeBody(ctx, &sent); err != nil || sent.NodeID != "" {
-		return err
-	}
-	r.pinned = s.monitor.region.given[0]
-	if err := s.monitor.verifyFirst(ctx, r); err != nil {
-		return failure{error: err, unsent: true}
-	}
-	return nil
-}
-
-// verifyFirst returns nil if the first address may get the Client's token. If it is the address of a
-// discovered server, it may belong to another cluster by now. Requests call it.
-func (m *monitor) verifyFirst(ctx context.Context, r *request) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	first := m.region.given[0]
-	if !first.isDiscovered {
-		return nil
-	}
-	m.probeAgent(first, recent)
-	for first.probe.isRunning {
-		if err := m.wait(ctx, r); err != nil {
-			return err
-		}
-	}
-	return m.region.verify(first, false)
 }

@@ -35,6 +35,9 @@ type request struct {
 	began     time.Time
 	deadline  time.Time // when there is no time left to send it again
 
+	// isAboutOneAgent says that the Transport, and not the URL, has pinned the request.
+	isAboutOneAgent bool
+
 	// These change from one attempt to the next.
 	pinned          *agent // the only agent that may get it, if there is one
 	agent           *agent // where it was sent last; nil for another host

@@ -36,6 +36,9 @@ type retrier struct {
 
 	tried  []*agent // the agents at which it has failed in this round
 	errors failures // why, beginning with the agent in use
+
+	// withoutRole lists the agents that lack the role for a request about one agent.
+	withoutRole []*agent
 }
 
 // send sends a request until it has succeeded, may not be sent again, or there is no time left for that.
@@ -60,6 +63,10 @@ func (t *Transport) send(ctx context.Context, r *request) result {
 		case s.shouldResend(ctx, last):
 			closeBody(last.res)
 			next = last.agent
+		case s.pinToNextAddress(ctx, last):
+			closeBody(last.res)
+			next = nil
+			continue
 		default:
 			next = s.failOver(ctx, last)
 		}
@@ -77,7 +84,7 @@ func (s *retrier) prepare(ctx context.Context) error {
 	if err := s.request.readJob(ctx); err != nil {
 		return err
 	}
-	if err := s.pinToOwnNode(ctx); err != nil {
+	if err := s.pinToFirstAddress(ctx); err != nil {
 		return err
 	}
 	return s.holdBack(ctx)
@@ -148,6 +155,9 @@ func (s *retrier) finish(ctx context.Context) result {
 	if s.outcome.res == nil && ctx.Err() != nil && s.earlier != nil {
 		s.outcome.err = fmt.Errorf("%w (%w)", s.outcome.err, s.earlier)
 	}
+	if s.request.isAboutOneAgent && errors.Is(s.outcome.err, ErrUnavailable) {
+		s.outcome.err = withFailoverHint(s.outcome.err)
+	}
 	return s.outcome
 }
 
@@ -174,6 +184,10 @@ func (s *retrier) hasRoute(ctx context.Context, last result) bool {
 	r := s.request
 	ctx, cancel := context.WithTimeout(ctx, routeWait)
 	defer cancel()
+	if r.pinned != nil { // The monitor would probe the agent in use instead.
+		err := newAttempt(ctx, r.newProbe(leaderPath, stale), r.pinned).fetch(s.conns, nil)
+		return err == nil || isFromNomad(err)
+	}
 	err := s.monitor.probeNow(ctx, r, r.wrap(last.err))
 	if ctx.Err() != nil && r.failsFast {
 		s.retries = r.config.Retries
@@ -193,7 +207,7 @@ func (r *request) mayFailOver(err error) bool {
 	switch {
 	case r.pinned != nil:
 		return false
-	case errors.Is(err, ErrUnavailable), isUnsent(err), errors.Is(err, ErrServerOnly), errors.Is(err, ErrClientOnly):
+	case errors.Is(err, ErrUnavailable), isUnsent(err), lacksRole(err):
 		return true
 	case r.route.isEvents: // Agents do not say why an event stream does not begin.
 		return true
@@ -249,7 +263,7 @@ func (s *retrier) failOver(ctx context.Context, last result) *agent {
 // the right role may be among those that cannot be reached. It returns any other error as it is.
 func whileOthersAreDown(err error) error {
 	response, ok := err.(*StatusError)
-	if !ok || !response.Is(ErrServerOnly) && !response.Is(ErrClientOnly) {
+	if !ok || !lacksRole(err) {
 		return err
 	}
 	temporary := *response

@@ -47,6 +47,11 @@ type route struct {
 	when    func(url.Values) bool // nil for any query
 	class
 
+	// configuresAgent marks the requests that read or change a setting of the agent that gets them.
+	// role is the role that this agent needs, for the one endpoint whose refusal does not name it.
+	configuresAgent bool
+	role            string
+
 	isLocal      bool    // it needs no leader
 	isForOwnNode bool    // unless its body names a node, it is about that of the agent which gets it
 	agentsResend bool    // agents repeat it after a lost connection, and report only their last error
@@ -93,12 +98,16 @@ var routes = []route{
 	{methods: anyMethod, path: "/v1/agent/monitor/export", when: is("follow", "true"), class: stream, isLocal: true, follows: true},
 	{methods: anyMethod, path: "/v1/agent/monitor/export", class: stream, isLocal: true},
 	{methods: get, path: "/v1/agent/pprof/*", class: agentRead, isLocal: true, neverSends: noBody},
+	{methods: get, path: "/v1/agent/servers", class: agentRead, isLocal: true, configuresAgent: true, role: "client"},
+	{methods: put, path: "/v1/agent/servers", class: agentUpdate, isLocal: true, configuresAgent: true, role: "client"},
+	{methods: put, path: "/v1/agent/reload", class: agentUpdate, isLocal: true, configuresAgent: true},
+	{methods: get, path: "/v1/agent/schedulers", class: agentRead, isLocal: true, configuresAgent: true},
+	{methods: get, path: "/v1/agent/schedulers/config", class: agentRead, isLocal: true, configuresAgent: true},
+	{methods: put, path: "/v1/agent/schedulers/config", class: agentWrite, isLocal: true, configuresAgent: true},
 	{methods: get, path: "/v1/agent/*", class: read, isLocal: true},
 	{methods: put, path: "/v1/agent/join", class: idempotentWrite, isLocal: true},
 	{methods: put, path: "/v1/agent/force-leave", class: idempotentWrite, isLocal: true},
 	{methods: put, path: "/v1/agent/keyring/*", class: idempotentWrite, isLocal: true},
-	{methods: put, path: "/v1/agent/servers", class: agentUpdate, isLocal: true},
-	{methods: put, path: "/v1/agent/reload", class: agentUpdate, isLocal: true},
 	{methods: anyMethod, path: "/v1/agent/*", class: agentWrite, isLocal: true},
 	{methods: get, path: "/v1/metrics", class: read, isLocal: true},
 

@@ -1,0 +1,268 @@
+package transport_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// An agentCall is a call that configures one agent, or reads that configuration.
+type agentCall struct {
+	method, path, body string
+	role               string // the prefix of the names of the agents that can answer it
+	typed              func(context.Context, *nomad.Agent, *nomadtest.Cluster) error
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+var agentCalls = []agentCall{
+	{"GET", "/v1/agent/servers", "", "client", func(ctx context.Context, a *nomad.Agent, _ *nomadtest.Cluster) error {
+		return errorOf(a.Servers(ctx))
+	}},
+	{"PUT", "/v1/agent/servers", "", "client", func(ctx context.Context, a *nomad.Agent, c *nomadtest.Cluster) error {
+		return a.UpdateServers(ctx, c.Agent("server-3").RPCAddr())
+	}},
+	{"PUT", "/v1/agent/reload", "", "", func(ctx context.Context, a *nomad.Agent, _ *nomadtest.Cluster) error {
+		return a.Reload(ctx)
+	}},
+	{"GET", "/v1/agent/schedulers", "", "server", func(ctx context.Context, a *nomad.Agent, _ *nomadtest.Cluster) error {
+		return errorOf(a.Schedulers(ctx))
+	}},
+	{"GET", "/v1/agent/schedulers/config", "", "server", func(ctx context.Context, a *nomad.Agent, _ *nomadtest.Cluster) error {
+		return errorOf(a.SchedulerConfig(ctx))
+	}},
+	{
+		"PUT", "/v1/agent/schedulers/config", `{"num_schedulers":1,"enabled_schedulers":["_core"]}`, "server",
+		func(ctx context.Context, a *nomad.Agent, _ *nomadtest.Cluster) error {
+			config := &nomad.SchedulerConfig{NumSchedulers: 1, EnabledSchedulers: []string{"_core"}}
+			return errorOf(a.UpdateSchedulerConfig(ctx, config))
+		},
+	},
+}
+
+// An agentTest makes one agentCall in one way, on a cluster of its own.
+type agentTest struct {
+	*nomadtest.Cluster
+	agentCall
+	t   *testing.T
+	way string
+}
+
+// forEachAgentCall runs a test for each call, through its method, Do and HTTPClient.
+func forEachAgentCall(t *testing.T, test func(*testing.T, agentTest)) {
+	for _, call := range agentCalls {
+		for _, way := range []string{"method", "Do", "HTTPClient"} {
+			t.Run(call.method+" "+call.path+" "+way, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(2))
+					test(t, agentTest{cluster, call, t, way})
+				})
+			})
+		}
+	}
+}
+
+// withRole returns agent number n of those that can answer the call.
+func (a agentTest) withRole(n int) *nomadtest.Agent {
+	if a.role == "server" {
+		return a.Agent(fmt.Sprint("server-", n))
+	}
+	return a.Agent(fmt.Sprint("client-", n))
+}
+
+// withoutRole returns an agent that cannot answer the call, and skips the test if there is none.
+func (a agentTest) withoutRole() *nomadtest.Agent {
+	switch a.role {
+	case "server":
+		return a.Agent("client-1")
+	case "client":
+		return a.Agent("server-1")
+	}
+	a.t.Skip("every agent can answer this call")
+	return nil
+}
+
+func clientOf(agents ...*nomadtest.Agent) *nomad.Client {
+	var addresses []string
+	for _, agent := range agents {
+		addresses = append(addresses, agent.URL())
+	}
+	return agents[0].Client(nomad.WithAddresses(addresses...))
+}
+
+func (a agentTest) send(client *nomad.Client) error {
+	ctx := a.t.Context()
+	query := map[string][]string{"address": {a.Agent("server-3").RPCAddr()}}
+	switch a.way {
+	case "method":
+		return a.typed(ctx, client.Agent, a.Cluster)
+	case "Do":
+		return errorOf(client.Do(ctx, &nomad.Request{Method: a.method, Path: a.path, Query: query, Body: []byte(a.body)}, nil))
+	}
+	address := client.Address() + a.path + "?address=" + query["address"][0]
+	req, err := http.NewRequestWithContext(ctx, a.method, address, strings.NewReader(a.body))
+	require.NoError(a.t, err)
+	res, err := client.HTTPClient().Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	if body, _ := io.ReadAll(res.Body); res.StatusCode != http.StatusOK {
+		return fmt.Errorf("status %d: %s", res.StatusCode, body)
+	}
+	return nil
+}
+
+func (a agentTest) hasReached(agent *nomadtest.Agent) bool {
+	return slices.ContainsFunc(agent.Requests(), func(r nomadtest.Request) bool { return r.Path == a.path })
+}
+
+func TestFailureDoesNotMoveAgentCall(t *testing.T) {
+	for name, fail := range map[string]func(*nomadtest.Agent){
+		"down":  (*nomadtest.Agent).Stop,
+		"hangs": func(agent *nomadtest.Agent) { agent.Inject(nomadtest.Stall()) },
+		"no route": func(agent *nomadtest.Agent) {
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+				w.Header().Set("Vary", "Origin") // This keeps nomadtest from adding its mark.
+				http.NotFound(w, r)
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachAgentCall(t, func(t *testing.T, a agentTest) {
+				first, second := a.withRole(1), a.withRole(2)
+				client := clientOf(first, second)
+				require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+				fail(first)
+				require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+
+				began := time.Now()
+				err := a.send(client)
+				assert.ErrorIs(t, err, nomad.ErrUnavailable)
+				assert.ErrorContains(t, err, "WithAddress")
+				assert.LessOrEqual(t, time.Since(began), nomad.DefaultTimeout)
+				assert.False(t, a.hasReached(second))
+			})
+		})
+	}
+}
+
+func TestDenialDoesNotMoveAgentCall(t *testing.T) {
+	forEachAgentCall(t, func(t *testing.T, a agentTest) {
+		a.withRole(1).Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On(a.path))
+		client, err := clientOf(a.withRole(1), a.withRole(2)).With(nomad.WithToken(nomadtest.ManagementToken))
+		require.NoError(t, err)
+		assert.ErrorContains(t, a.send(client), "Permission denied")
+		assert.False(t, a.hasReached(a.withRole(2)))
+	})
+}
+
+// The Client stays at the agent to which it has failed over, but this call returns to the first.
+func TestAgentCallReturnsToFirstAddress(t *testing.T) {
+	forEachAgentCall(t, func(t *testing.T, a agentTest) {
+		first, second := a.withRole(1), a.withRole(2)
+		client := clientOf(first, second)
+		first.Stop()
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		first.Start()
+		assert.NoError(t, a.send(client))
+		assert.False(t, a.hasReached(second))
+	})
+}
+
+func TestAgentCallFindsTheRole(t *testing.T) {
+	forEachAgentCall(t, func(t *testing.T, a agentTest) {
+		second, third := a.withRole(1), a.withRole(2)
+		client := clientOf(a.withoutRole(), second, third)
+		require.NoError(t, a.send(client))
+		assert.True(t, a.hasReached(second))
+
+		second.Stop()
+		err := a.send(client)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.False(t, a.hasReached(third))
+	})
+}
+
+func TestNoAgentHasTheRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t)
+		err := client.Agent.UpdateServers(t.Context(), cluster.Agent("server-1").RPCAddr())
+		assert.ErrorIs(t, err, nomad.ErrClientOnly)
+		assert.NotErrorIs(t, err, nomad.ErrUnavailable)
+		assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
+	})
+}
+
+func TestAgentCallStaysInTheRegion(t *testing.T) {
+	forEachAgentCall(t, func(t *testing.T, a agentTest) {
+		other := a
+		other.Cluster = nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1))
+		stranger := other.withRole(1)
+		err := a.send(clientOf(a.withoutRole(), stranger, a.withRole(1)))
+		assert.ErrorContains(t, err, "belongs to another region or cluster")
+		assert.False(t, a.hasReached(stranger))
+		assert.False(t, a.hasReached(a.withRole(1)))
+	})
+}
+
+func TestAgentCallFindsDiscoveredServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		client := testkit.NewClient(t, nomad.WithAddress("192.0.2.4:4646"), nomad.WithDiscovery(0),
+			nomad.WithTransport(hostsOf(cluster).wrap))
+		config, err := client.Agent.SchedulerConfig(t.Context())
+		require.NoError(t, err)
+		assert.Equal(t, "server-1.global", config.ServerID)
+	})
+}
+
+// A client agent that has lost all its servers fails the Client's probes, or does not answer them.
+func TestUpdateServersOfStrandedAgent(t *testing.T) {
+	for _, probe := range []nomadtest.Fault{nomadtest.Status(500, "no servers"), nomadtest.Stall()} {
+		for _, names := range [][2]string{{"client-1", "server-1"}, {"server-1", "client-1"}, {"client-1", "client-2"}} {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(2))
+				cluster.Agent("client-1").Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
+					if strings.HasPrefix(r.URL.Path, "/v1/status/") {
+						probe(w, r, respond)
+					} else {
+						respond(w, r)
+					}
+				})
+				client := clientOf(cluster.Agent(names[0]), cluster.Agent(names[1]))
+				want := []string{cluster.Agent("server-2").RPCAddr()}
+				require.NoError(t, client.Agent.UpdateServers(t.Context(), want...), names)
+				servers, err := client.Agent.Servers(t.Context())
+				require.NoError(t, err, names)
+				assert.Equal(t, want, servers, names)
+			})
+		}
+	}
+}
+
+// An old agent says 404 without Nomad's mark. That is an answer, whichever agent is in use.
+func TestReloadOfOldAgentAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Version("1.9.7"))
+		first := cluster.Agent("server-1")
+		client := clientOf(first, cluster.Agent("server-2"))
+		first.Stop()
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		first.Start()
+		assert.ErrorIs(t, client.Agent.Reload(t.Context()), nomad.ErrUnsupported)
+	})
+}
