@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/nomad-go/nomad/internal/agentconn"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/transport"
 )
@@ -41,17 +42,20 @@ type Client struct {
 func NewClient(opts ...Option) (*Client, error) {
 	s := &settings{
 		config: transport.Config{
-			Addresses:   []*url.URL{{Host: "127.0.0.1:4646"}},
-			Header:      http.Header{"User-Agent": {userAgent}},
-			Timeout:     DefaultTimeout,
-			Retries:     DefaultRetries,
-			Logger:      slog.New(slog.DiscardHandler),
-			PublicError: newAPIError,
+			Addresses:     []*url.URL{{Host: "127.0.0.1:4646"}},
+			Header:        http.Header{"User-Agent": {userAgent}},
+			StreamTimeout: DefaultTimeout,
+			Retries:       DefaultRetries,
+			Logger:        slog.New(slog.DiscardHandler),
+			PublicError:   newAPIError,
 		},
 		maxConns: DefaultMaxConns,
 	}
 	if err := s.apply(opts); err != nil {
 		return nil, err
+	}
+	if s.config.Timeout == 0 {
+		s.config.Timeout = s.defaultTimeout()
 	}
 	t, err := s.newTransport()
 	if err != nil {
@@ -210,6 +214,14 @@ func FailFast(ctx context.Context) context.Context { return transport.FailFast(c
 // It holds for every write with this context or one derived from it, so use it for single calls. Nomad does not detect repeated requests: a repeated write
 // can undo what somebody else has written in between. The guide lists which writes may be marked.
 func Idempotent(ctx context.Context) context.Context { return transport.Idempotent(ctx) }
+
+// IsProbe reports whether a request is one that a Client sends by itself, for example to find out
+// whether an agent responds and sees a leader. Most probes belong to no call, so their context has
+// no parent span. A wrapper of [WithTransport] can use IsProbe to leave them out of traces and
+// metrics, but it must still pass them on.
+//
+// Proxies can recognize a probe by its header X-Nomad-Go-Check.
+func IsProbe(req *http.Request) bool { return req.Header.Get(agentconn.ProbeHeader) != "" }
 
 // Request is a request to any endpoint of Nomad's API, for [Client.Do].
 type Request struct {

@@ -88,12 +88,27 @@ func (s *settings) setTLSVariables(vars environment.Variables) error {
 	}
 	s.tls = &t
 	s.tlsConfig = nil
+	s.tlsSource = tlsVariablesIn(vars)
 	s.connectionOptions = append(s.connectionOptions, "FromEnvironment with TLS variables")
 	_, err := t.read(certificates{})
 	if field, ok := errors.AsType[*namedError](err); ok {
 		err = named(vars.Source(tlsVariables[field.name]), field.err)
 	}
 	return errors.Join(skipErr, err)
+}
+
+// tlsVariablesIn lists the variables for TLS that are set, for use in a message.
+func tlsVariablesIn(vars environment.Variables) string {
+	var sources []string
+	for _, name := range []string{
+		"NOMAD_CACERT", "NOMAD_CAPATH", "NOMAD_CLIENT_CERT", "NOMAD_CLIENT_KEY",
+		"NOMAD_TLS_SERVER_NAME", "NOMAD_SKIP_VERIFY",
+	} {
+		if vars.Get(name) != "" {
+			sources = append(sources, vars.Source(name))
+		}
+	}
+	return strings.Join(sources, ", ")
 }
 
 // tlsVariables maps the fields of TLS that name files to the variables that set them.

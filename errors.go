@@ -11,92 +11,105 @@ import (
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
-// These errors say what a failure means. Test for them with errors.Is. HTTP statuses are not reliable, because Nomad reports the same
-// failure with different ones.
+// These errors say what a failure means. Test for them with [errors.Is]. HTTP statuses are not
+// reliable, because Nomad reports the same failure with different ones.
 var (
-	// ErrUnavailable reports a temporary failure: the agent cannot be reached, the connection was lost, the region has no leader, an
-	// agent is being stopped, there was no response within WithTimeout, a proxy has no route to Nomad, or the status is 408, 429,
-	// 502 or above.
+	// ErrUnavailable reports a temporary failure: the agent cannot be reached, the connection was
+	// lost, the region has no leader, an agent is being stopped, there was no response within
+	// [WithTimeout], a proxy has no route to Nomad, or the status is 408, 429, 502 or above.
 	ErrUnavailable = transport.ErrUnavailable
 
-	// ErrOutcomeUnknown reports that a write has failed, but may have taken effect, or may still do so. Look at
-	// the result before you repeat it. If the error of a write is not an ErrOutcomeUnknown, the write was not made and you may repeat it.
+	// ErrOutcomeUnknown reports that a write has failed, but may have taken effect, or may still do
+	// so. Look at the result before you repeat it. If the error of a write is not an
+	// ErrOutcomeUnknown, the write was not made and you may repeat it.
 	//
-	// It comes together with the reason, which is often ErrUnavailable, so test for it first. Requests that only read, such as GET, plan
-	// and search, are not writes. For errors of Nomad's official client, use Classify.
+	// It comes together with the reason, which is often [ErrUnavailable], so test for it first.
+	// Requests that only read, such as GET, plan and search, are not writes. For errors of Nomad's
+	// official client, use [Classify].
 	ErrOutcomeUnknown = transport.ErrOutcomeUnknown
 
 	// ErrInvalidArgument reports an argument that this package or the agent refused, such as an ID that
 	// is cut short, an invalid job, or a dispatch with the wrong meta keys.
 	ErrInvalidArgument = transport.ErrInvalidArgument
 
-	// ErrPermissionDenied reports that the request requires another ACL token, that the agent's setting enable_debug is off
-	// (Agent.Host and Agent.Profile), or that a proxy requires authentication.
+	// ErrPermissionDenied reports that the request requires another ACL token, that the agent's
+	// setting enable_debug is off ([Agent.Host] and [Agent.Profile]), or that a proxy requires
+	// authentication.
 	ErrPermissionDenied = transport.ErrPermissionDenied
 
-	// ErrInvalidToken reports an ACL token that is malformed or expired. It is also an ErrPermissionDenied. An unknown token is an
-	// ErrInvalidToken before Nomad 1.11.1, and only an ErrPermissionDenied since then.
+	// ErrInvalidToken reports an ACL token that is malformed or expired. It is also an
+	// [ErrPermissionDenied]. An unknown token is an ErrInvalidToken before Nomad 1.11.1, and only
+	// an [ErrPermissionDenied] since then.
 	ErrInvalidToken = transport.ErrInvalidToken
 
-	// ErrNotFound reports that the agent does not know the node, server, region or profile. For Client.Do it is any response of Nomad
-	// with status 404 and a message, and a write to a job, namespace or deployment that does not exist.
-	// A region or server that is only down is an ErrUnavailable.
+	// ErrNotFound reports that the agent does not know the node, server, region or profile. For
+	// [Client.Do] it is any response of Nomad with status 404 and a message, and a write to a job,
+	// namespace or deployment that does not exist. A region or server that is only down is an
+	// [ErrUnavailable].
 	ErrNotFound = transport.ErrNotFound
 
-	// ErrConflict reports that Nomad refused a write because the object is not in the expected state: a job has another index than EnforceIndex
-	// requires, a check-and-set of a variable failed, or a lock is held by somebody else. Nothing was written, unless the error is also an
-	// ErrOutcomeUnknown: then an earlier attempt of the same call may have succeeded and caused the conflict.
+	// ErrConflict reports that Nomad refused a write because the object is not in the expected
+	// state: a job has another index than EnforceIndex requires, a check-and-set of a variable
+	// failed, or a lock is held by somebody else. Nothing was written, unless the error is also an
+	// [ErrOutcomeUnknown]: then an earlier attempt of the same call may have succeeded and caused the conflict.
 	ErrConflict = transport.ErrConflict
 
-	// ErrServerOnly reports that only a server can answer the request, and that the agent is not a server.
+	// ErrServerOnly reports that only a server can answer the request, and that the agent is not a
+	// server.
 	ErrServerOnly = transport.ErrServerOnly
 
-	// ErrClientOnly reports that only a client agent can answer the request, and that the agent is not a client.
+	// ErrClientOnly reports that only a client agent can answer the request, and that the agent is
+	// not a client.
 	ErrClientOnly = transport.ErrClientOnly
 
-	// ErrNoLeader reports that the region has no leader. Servers wait 5 s for a leader before they say so, unless they are being
-	// stopped. It is also an ErrUnavailable.
+	// ErrNoLeader reports that the region has no leader. Servers wait 5 s for a leader before they
+	// say so, unless they are being stopped. It is also an [ErrUnavailable].
 	ErrNoLeader = transport.ErrNoLeader
 
-	// ErrTooManyRequests reports that the agent has reached its connection limit for this client's IP address, or that a proxy limits
-	// the rate of requests. It is also an ErrUnavailable.
+	// ErrTooManyRequests reports that the agent has reached its connection limit for this client's
+	// IP address, or that a proxy limits the rate of requests. It is also an [ErrUnavailable].
 	ErrTooManyRequests = transport.ErrTooManyRequests
 
-	// ErrUnsupported reports that the agent's version or edition of Nomad cannot do what was requested, or that only another agent
-	// can, as for the stored log of another server.
+	// ErrUnsupported reports that the agent's version or edition of Nomad cannot do what was
+	// requested, or that only another agent can, as for the stored log of another server.
 	ErrUnsupported = transport.ErrUnsupported
 
-	// ErrUnhealthy reports that an agent considers itself unhealthy, or that Autopilot considers the cluster unhealthy.
+	// ErrUnhealthy reports that an agent considers itself unhealthy, or that Autopilot considers
+	// the cluster unhealthy.
 	ErrUnhealthy = transport.ErrUnhealthy
 
 	// ErrJoinFailed reports that none of the addresses could be joined.
 	ErrJoinFailed = errors.New("nomad: join failed")
 
-	// ErrResponseTooLarge reports a response that is larger than the limit of WithMaxResponseSize.
+	// ErrResponseTooLarge reports a response that is larger than the limit of [WithMaxResponseSize].
 	ErrResponseTooLarge = transport.ErrResponseTooLarge
 
-	// ErrInvalidResponse reports a response that is not from Nomad's API or is damaged: it is empty, cut short, or not the JSON document
-	// of the endpoint.
+	// ErrInvalidResponse reports a response that is not from Nomad's API or is damaged: it is
+	// empty, cut short, or not the JSON document of the endpoint.
 	ErrInvalidResponse = transport.ErrInvalidResponse
 
 	// ErrNotApplied reports that the agent accepted an update and did not apply it.
 	ErrNotApplied = errors.New("nomad: the update was not applied")
 
-	// ErrRedirect reports a redirect that was not followed, for one of these reasons: it leads to another host, from https to http, or to
-	// an object with another name; it changes the method; or the body is an io.Reader, which can be sent only once.
+	// ErrRedirect reports a redirect that was not followed, for one of these reasons: it leads to
+	// another host, from https to http, or to an object with another name; it changes the method;
+	// or the body is an io.Reader, which can be sent only once.
 	ErrRedirect = transport.ErrRedirect
 
-	// ErrStreamEnded reports that a live log or the stream of watch.Events has ended, because the agent was stopped or the connection was lost.
+	// ErrStreamEnded reports that a live log or the stream of watch.Events has ended, because the
+	// agent was stopped or the connection was lost.
 	ErrStreamEnded = errors.New("nomad: the stream has ended")
 
-	// ErrStreamStalled reports that nothing has arrived on a log for 10 s, or on an event stream for 75 s (40 s in watch.Events).
+	// ErrStreamStalled reports that nothing has arrived on a log for 10 s, or on an event stream
+	// for 75 s (40 s in watch.Events).
 	ErrStreamStalled = transport.ErrStreamStalled
 
 	// ErrClosed reports a request on a closed Client, or a read from a closed stream.
 	ErrClosed = transport.ErrClosed
 )
 
-// APIError is a response that reports a failure. Use errors.Is to find out what it means. Its fields are for people and logs.
+// APIError is a response that reports a failure. Use [errors.Is] to find out what it means. Its
+// fields are for people and logs.
 type APIError struct {
 	Method     string // the HTTP method, such as PUT
 	Address    string // the agent's address, such as http://127.0.0.1:4646
@@ -113,7 +126,8 @@ func newAPIError(e *transport.StatusError) error {
 	return &APIError{Method: e.Method, Address: e.Address, Path: e.Path, StatusCode: e.StatusCode, Message: e.Message, body: e.Body, hint: e.Hint, kinds: e.Kinds}
 }
 
-// public makes an APIError of an error of the transport that is a response. It returns any other error as it is.
+// public makes an APIError of an error of the transport that is a response. It returns any other
+// error as it is.
 func public(err error) error {
 	if response, ok := err.(*transport.StatusError); ok {
 		return newAPIError(response)
@@ -126,8 +140,8 @@ func (e *APIError) Error() string {
 	return (&transport.StatusError{Method: e.Method, Address: e.Address, Path: e.Path, StatusCode: e.StatusCode, Message: e.Message, Hint: e.hint, Kinds: e.kinds}).Error()
 }
 
-// Body returns the body of the response. For a variable that somebody else has changed at the same time (status 409), it is the current
-// variable with its secrets.
+// Body returns the body of the response. For a variable that somebody else has changed at the same
+// time (status 409), it is the current variable with its secrets.
 func (e *APIError) Body() []byte {
 	if e.body == nil {
 		return nil
@@ -141,7 +155,8 @@ func (e *APIError) Is(target error) bool { return slices.Contains(e.kinds, targe
 // LogValue logs what Error returns.
 func (e APIError) LogValue() slog.Value { return slog.StringValue(e.Error()) }
 
-// MarshalJSON encodes the fields and the meanings of the error. Its meanings are the errors that Is matches, without "nomad: ".
+// MarshalJSON encodes the fields and the meanings of the error. Its meanings are the errors that Is
+// matches, without "nomad: ".
 //
 //	{"method":"GET","address":"http://127.0.0.1:4646","path":"/v1/agent/self","status_code":403,
 //	 "message":"Permission denied","meanings":["permission denied"]}
@@ -160,17 +175,20 @@ func (e APIError) MarshalJSON() ([]byte, error) {
 	}{e.Method, e.Address, e.Path, e.StatusCode, e.Message, meanings})
 }
 
-// Classify makes an error of Nomad's official client match the errors of this package, such as ErrNoLeader and ErrOutcomeUnknown.
+// Classify makes an error of Nomad's official client match the errors of this package, such as
+// [ErrNoLeader] and [ErrOutcomeUnknown].
 //
 //	_, _, err := official.Jobs().Dispatch("pay", meta, nil, "", nil)
 //	if errors.Is(nomad.Classify(err), nomad.ErrOutcomeUnknown) {
 //		// Look for the job before you dispatch it again.
 //	}
 //
-// The official client turns HTTP statuses into errors of its own, so errors.Is alone cannot tell what they mean. The result has the same message as err, and
-// wraps it. If err is nil or comes from a Client, it is returned as it is.
+// The official client turns HTTP statuses into errors of its own, so [errors.Is] alone cannot tell
+// what they mean. The result has the same message as err, and wraps it. If err is nil or comes from
+// a Client, it is returned as it is.
 //
-// The result is an ErrOutcomeUnknown unless err proves that nothing was done. Classify cannot see which call has failed, so ignore that meaning after a read.
+// The result is an [ErrOutcomeUnknown] unless err proves that nothing was done. Classify cannot see
+// which call has failed, so ignore that meaning after a read.
 func Classify(err error) error {
 	if err == nil || errors.As(err, new(*argumentError)) || errors.As(err, new(*APIError)) {
 		return err

@@ -26,8 +26,9 @@ const (
 	DefaultRetries         = 4
 )
 
-// Option configures a Client. Options are applied in order, and a later one replaces the value of an earlier one. Only the wrappers of
-// WithTransport add up. White space around addresses, tokens, names and paths is ignored.
+// Option configures a Client. Options are applied in order, and a later one replaces the value of
+// an earlier one. Only the wrappers of [WithTransport] add up. White space around addresses,
+// tokens, names and paths is ignored.
 type Option func(*settings) error
 
 // settings are what options set.
@@ -41,6 +42,7 @@ type settings struct {
 	// What follows takes effect when connections are made.
 	tls        *TLS
 	tlsConfig  *tls.Config
+	tlsSource  string // the option or the variables that have set tls or tlsConfig
 	httpClient *http.Client
 	wrappers   []func(http.RoundTripper) http.RoundTripper
 	maxConns   int
@@ -79,8 +81,10 @@ func (s *settings) apply(opts []Option) error {
 
 // newTransport makes the transport that the settings describe. It connects to nothing.
 func (s *settings) newTransport() (*transport.Transport, error) {
-	if s.httpClient != nil && (s.tls != nil || s.tlsConfig != nil || s.config.Socket != "" || s.maxConns != DefaultMaxConns) {
-		return nil, errors.New("WithHTTPClient: it cannot be combined with TLS, WithMaxConns and a unix address")
+	if conflicts := s.poolSettings(); s.httpClient != nil && len(conflicts) > 0 {
+		return nil, fmt.Errorf("WithHTTPClient: it cannot be combined with %s, because the http.Client makes its own "+
+			"connections: to add tracing or other behavior to this library's connections, use WithTransport instead",
+			strings.Join(conflicts, " or "))
 	}
 	fixed := cmp.Or(s.tlsConfig, &tls.Config{ClientSessionCache: tls.NewLRUClientSessionCache(0)})
 	conns := transport.ConnConfig{
@@ -98,16 +102,44 @@ func (s *settings) newTransport() (*transport.Transport, error) {
 	return transport.New(&s.config, conns)
 }
 
+// poolSettings names the settings that have an effect only on the Client's own connections.
+func (s *settings) poolSettings() []string {
+	var names []string
+	if s.tls != nil || s.tlsConfig != nil {
+		names = append(names, "the TLS settings of "+s.tlsSource)
+	}
+	if s.config.Socket != "" {
+		names = append(names, "the address "+s.config.Address())
+	}
+	if s.maxConns != DefaultMaxConns {
+		names = append(names, "WithMaxConns")
+	}
+	return names
+}
+
+// defaultTimeout returns the timeout of a Client without WithTimeout.
+func (s *settings) defaultTimeout() time.Duration {
+	if s.httpClient != nil && s.httpClient.Timeout > 0 {
+		return min(s.httpClient.Timeout, maxTimeout)
+	}
+	return DefaultTimeout
+}
+
+// maxTimeout leaves room to add the wait of a blocking query or a profile without an overflow.
+const maxTimeout = math.MaxInt64 / 2
+
 // warn logs that a file can no longer be used.
 func (s *settings) warn(why error) {
 	s.config.Logger.Warn("nomad: a file cannot be used, what it held before stays", "error", why.Error())
 }
 
-// WithAddress sets the address of the agent: http://host:port, https://host:port, unix:///path/to/socket or host:port. For
-// host:port the scheme is https if TLS is configured, and http otherwise. An address can have a path, such as https://proxy/nomad.
+// WithAddress sets the address of the agent: http://host:port, https://host:port,
+// unix:///path/to/socket or host:port. For host:port the scheme is https if TLS is configured, and
+// http otherwise. An address can have a path, such as https://proxy/nomad.
 //
-// A user and password in the address, as in https://user:password@proxy, are used as with WithBasicAuth until the address is replaced. They appear in no
-// address that the Client returns or prints.
+// A user and password in the address, as in https://user:password@proxy, are used as with
+// [WithBasicAuth] until the address is replaced. They appear in no address that the Client returns
+// or prints.
 func WithAddress(addr string) Option {
 	return func(s *settings) error {
 		if addressOfSocket(addr) == "" && strings.Contains(strings.TrimRight(addr, ", \t\r\n"), ",") {
@@ -117,34 +149,40 @@ func WithAddress(addr string) Option {
 	}
 }
 
-// WithAddresses sets the addresses of several agents for failover, such as the servers of a region. All of them must be of one region. A
-// string can hold several addresses, separated by commas.
+// WithAddresses sets the addresses of several agents for failover, such as the servers of a region.
+// All of them must be of one region. A string can hold several addresses, separated by commas.
 //
-// All requests go to one agent, at first to the first. When it stops responding or loses sight of the leader, the Client moves to
-// another agent and stays there. A request that fails is sent to another agent, unless it could take effect twice. A request that
-// takes long is not cut short: while it waits, the Client probes whether the agent still responds and sees a leader.
+// All requests go to one agent, at first to the first. When it stops responding or loses sight of
+// the leader, the Client moves to another agent and stays there. A request that fails is sent to
+// another agent, unless it could take effect twice. A request that takes long is not cut short:
+// while it waits, the Client probes whether the agent still responds and sees a leader.
 //
 // Methods such as [Agent.Self] and [Agent.Monitor] report on whichever agent the Client is using.
 // Calls that configure one agent, such as [Agent.UpdateServers], do not fail over: see [Agent].
 //
-// An agent of another region would register jobs in its own, so it is refused: the Client compares the servers that the agents name. If the
-// first address is down at the start, the name of the region decides, from TLS.ServerName or WithRegion. Without a name, it is an error if the
+// An agent of another region would register jobs in its own, so it is refused: the Client compares
+// the servers that the agents name. If the first address is down at the start, the name of the
+// region decides, from [TLS.ServerName] or [WithRegion]. Without a name, it is an error if the
 // other agents contradict each other.
 func WithAddresses(addresses ...string) Option {
 	return func(s *settings) error { return named("WithAddresses", s.setAddresses(addresses...)) }
 }
 
-// WithDiscovery makes the Client discover the servers of its region and use them for failover, as with WithAddresses. Then one address is
-// enough, such as that of a server, of the local agent or a DNS name, and all servers can be replaced while the program runs.
+// WithDiscovery makes the Client discover the servers of its region and use them for failover, as
+// with [WithAddresses]. Then one address is enough, such as that of a server, of the local agent or
+// a DNS name, and all servers can be replaced while the program runs.
 //
-// port is the HTTP port of the servers; 0 stands for the port of the first address. The Client uses the IP addresses that the servers have in
-// Raft, with the scheme of the first address. With Nomad's own certificates, set TLS.ServerName. A unix socket cannot be combined with it.
+// port is the HTTP port of the servers; 0 stands for the port of the first address. The Client uses
+// the IP addresses that the servers have in Raft, with the scheme of the first address. With
+// Nomad's own certificates, set [TLS.ServerName]. A unix socket cannot be combined with it.
 //
-// The Client sends its token to hosts that an agent names, so use https unless you trust the network. A discovered server gets the token, the
-// password and the headers of WithHeader only after it has shown that it belongs to the region.
+// The Client sends its token to hosts that an agent names, so use https unless you trust the
+// network. A discovered server gets the token, the password and the headers of [WithHeader] only
+// after it has shown that it belongs to the region.
 //
-// The list of servers is renewed every 10 s while there are requests. If a program can be idle while all servers are replaced, give it an address
-// that stays valid, such as a DNS name or the local agent.
+// The list of servers is renewed every 10 s while there are requests. If a program can be idle
+// while all servers are replaced, give it an address that stays valid, such as a DNS name or the
+// local agent.
 func WithDiscovery(port int) Option {
 	return func(s *settings) error {
 		if port < 0 || port > math.MaxUint16 {
@@ -211,7 +249,8 @@ func (s *settings) hasAddresses(addresses []string) bool {
 	return true
 }
 
-// setAddressUser sets the user and password that the addresses have, if any. Those of earlier addresses are not sent to new ones.
+// setAddressUser sets the user and password that the addresses have, if any. Those of earlier
+// addresses are not sent to new ones.
 func (s *settings) setAddressUser(user *url.Userinfo) error {
 	if s.addressAuth != "" && s.config.Header.Get("Authorization") == s.addressAuth {
 		s.config.Header.Del("Authorization")
@@ -226,7 +265,8 @@ func (s *settings) setAddressUser(user *url.Userinfo) error {
 	return err
 }
 
-// WithToken sets the ACL token: the secret ID of a token, or a workload identity. An empty one stands for no token.
+// WithToken sets the ACL token: the secret ID of a token, or a workload identity. An empty one
+// stands for no token.
 func WithToken(token string) Option {
 	return func(s *settings) error { return named("WithToken", s.setToken(token)) }
 }
@@ -240,9 +280,10 @@ func (s *settings) setToken(text string) (err error) {
 	return err
 }
 
-// WithTokenFile reads the ACL token from a file, and reads it again when the file changes. An example is the workload identity that
-// Nomad renews in ${NOMAD_SECRETS_DIR}/nomad_token. A new token is used within a second. While the file cannot be used, the Client
-// keeps the previous token.
+// WithTokenFile reads the ACL token from a file, and reads it again when the file changes. An
+// example is the workload identity that Nomad renews in ${NOMAD_SECRETS_DIR}/nomad_token. A new
+// token is used within a second. While the file cannot be used, the Client keeps the previous
+// token.
 func WithTokenFile(path string) Option {
 	path = strings.TrimSpace(path)
 	return func(s *settings) error {
@@ -267,34 +308,39 @@ func WithTokenFile(path string) Option {
 
 // WithRegion sets the region that requests are about. The default is the agent's own region.
 //
-// It applies to requests with a Target, and to requests of Status, Client.Do and HTTPClient that do not name a region themselves, in the query
-// or in the job that they send. All other methods of Agent are about the agent itself.
+// It applies to requests with a [Target], and to requests of [Status], [Client.Do] and
+// [Client.HTTPClient] that do not name a region themselves, in the query or in the job that they
+// send. All other methods of [Agent] are about the agent itself.
 //
-// When Nomad registers or plans a job, it takes the region "global" for the agent's own. To register a job in a region of that name, use the
-// address of one of its agents.
+// When Nomad registers or plans a job, it takes the region "global" for the agent's own. To
+// register a job in a region of that name, use the address of one of its agents.
 //
-// If the region does not exist, the error is ErrNotFound. If all its servers are down, it is ErrUnavailable. Agents cannot send the log of a
-// node in another region, so that request fails with ErrUnsupported.
+// If the region does not exist, the error is [ErrNotFound]. If all its servers are down, it is
+// [ErrUnavailable]. Agents cannot send the log of a node in another region, so that request fails
+// with [ErrUnsupported].
 func WithRegion(region string) Option {
 	return func(s *settings) error { s.config.Region = strings.TrimSpace(region); return nil }
 }
 
-// WithNamespace sets the namespace for requests of Client.Do and HTTPClient that do not name one themselves, in the query or in the job that
-// they send. The default is the namespace "default".
+// WithNamespace sets the namespace for requests of [Client.Do] and [Client.HTTPClient] that do not
+// name one themselves, in the query or in the job that they send. The default is the namespace
+// "default".
 //
-// The namespace "default" in a job does not count, because the official client's Job.Canonicalize fills it in. To register a job there, name
-// the namespace in the query, or in the official client's WriteOptions.
+// The namespace "default" in a job does not count, because the official client's Job.Canonicalize
+// fills it in. To register a job there, name the namespace in the query, or in the official
+// client's WriteOptions.
 func WithNamespace(namespace string) Option {
 	return func(s *settings) error { s.config.Namespace = strings.TrimSpace(namespace); return nil }
 }
 
-// WithBasicAuth sets the user and password of HTTP basic authentication, for a proxy in front of the agent. Either can be empty; if
-// both are, none are sent.
+// WithBasicAuth sets the user and password of HTTP basic authentication, for a proxy in front of
+// the agent. Either can be empty; if both are, none are sent.
 func WithBasicAuth(user, password string) Option {
 	return func(s *settings) error { return named("WithBasicAuth", s.setBasicAuth(user, password)) }
 }
 
-// setBasicAuth sets a user and password. A password can begin or end with spaces. A line break at its end comes from a file.
+// setBasicAuth sets a user and password. A password can begin or end with spaces. A line break at
+// its end comes from a file.
 func (s *settings) setBasicAuth(user, password string) error {
 	user, password = strings.TrimSpace(user), strings.Trim(password, "\r\n")
 	if strings.Contains(user, ":") {
@@ -308,7 +354,8 @@ func (s *settings) setBasicAuth(user, password string) error {
 	return nil
 }
 
-// WithHeader sets a header of all requests, or removes it if the value is empty. The value is treated as a secret.
+// WithHeader sets a header of all requests, or removes it if the value is empty. The value is
+// treated as a secret.
 func WithHeader(name, value string) Option {
 	name, value = http.CanonicalHeaderKey(strings.TrimSpace(name)), strings.TrimSpace(value)
 	return func(s *settings) error {
@@ -335,33 +382,44 @@ func WithTLS(t TLS) Option {
 		*text = strings.TrimSpace(*text)
 	}
 	return func(s *settings) error {
-		s.tls, s.tlsConfig = &t, nil
+		s.tls = &t
+		s.tlsConfig = nil
+		s.tlsSource = "WithTLS"
 		s.connectionOptions = append(s.connectionOptions, "WithTLS")
 		_, err := t.read(certificates{})
 		return named("WithTLS", err)
 	}
 }
 
-// WithServerName sets the name that the agent's certificate must have, for a copy of a Client that uses an agent of another region or role.
-// It replaces a TLS.ServerName such as server.global.nomad, and has no effect with any other name.
+// WithServerName sets the name that the agent's certificate must have, for a copy of a Client that
+// uses an agent of another region or role. It replaces a [TLS.ServerName] such as
+// server.global.nomad, and has no effect with any other name.
 func WithServerName(name string) Option {
 	return func(s *settings) error { s.config.ServerName = strings.TrimSpace(name); return nil }
 }
 
-// WithTLSConfig sets the whole TLS configuration. Use it for things that WithTLS cannot do, such as keys in hardware.
+// WithTLSConfig sets the whole TLS configuration. Use it for things that [WithTLS] cannot do, such
+// as keys in hardware.
 func WithTLSConfig(config *tls.Config) Option {
 	return func(s *settings) error {
 		if config == nil {
 			return errors.New("WithTLSConfig: the configuration is nil")
 		}
-		s.tls, s.tlsConfig = nil, config.Clone()
+		s.tls = nil
+		s.tlsConfig = config.Clone()
+		s.tlsSource = "WithTLSConfig"
 		s.connectionOptions = append(s.connectionOptions, "WithTLSConfig")
 		return nil
 	}
 }
 
-// WithHTTPClient makes the Client use the transport and the cookie jar of another http.Client, which then manages the connections. It cannot
-// be combined with WithTLS, WithTLSConfig, WithMaxConns and unix sockets.
+// WithHTTPClient makes the Client use the transport and the cookie jar of another [http.Client],
+// which then manages the connections. It cannot be combined with [WithTLS], [WithTLSConfig], the
+// TLS variables of [FromEnvironment], [WithMaxConns] or a unix socket. To add tracing or metrics,
+// use [WithTransport] instead.
+//
+// If the [http.Client] has a Timeout, it is the default of [WithTimeout], and so it limits a call
+// together with its retries. It does not apply to logs, profiles and other streams.
 func WithHTTPClient(client *http.Client) Option {
 	return func(s *settings) error {
 		if client == nil {
@@ -373,8 +431,10 @@ func WithHTTPClient(client *http.Client) Option {
 	}
 }
 
-// WithTransport wraps the transport, for tracing, metrics or signing. The wrapper sees each attempt of a request. If the option is given more
-// than once, the last wrapper is the outermost.
+// WithTransport wraps the transport, for tracing, metrics or signing. The wrapper sees each attempt
+// of a request. If the option is given more than once, the last wrapper is the outermost.
+//
+// The wrapper also sees the Client's own probes, which [IsProbe] recognizes.
 func WithTransport(wrap func(http.RoundTripper) http.RoundTripper) Option {
 	return func(s *settings) error {
 		if wrap == nil {
@@ -386,21 +446,25 @@ func WithTransport(wrap func(http.RoundTripper) http.RoundTripper) Option {
 	}
 }
 
-// WithTimeout limits the duration of a method call, including its retries. The default is DefaultTimeout.
+// WithTimeout limits the duration of a method call, including its retries. The default is
+// [DefaultTimeout], or the Timeout of the [http.Client] that was given to [WithHTTPClient].
 //
-// Agents wait 5 s for a leader before they report that there is none. With a shorter timeout you do not see that error.
+// Agents wait 5 s for a leader before they report that there is none. With a shorter timeout you do
+// not see that error.
 func WithTimeout(d time.Duration) Option {
 	return func(s *settings) error {
 		if d <= 0 {
 			return fmt.Errorf("WithTimeout(%v): want more than 0", d)
 		}
-		s.config.Timeout = min(d, math.MaxInt64/2) // so that something can be added
+		s.config.Timeout = min(d, maxTimeout)
+		s.config.StreamTimeout = s.config.Timeout
 		return nil
 	}
 }
 
-// WithMaxConns limits the number of connections to one agent. The default is DefaultMaxConns. When all connections are in use, a request
-// waits for a free one. Requests that take long, such as blocking queries, do not count. Neither do the probes of the Client.
+// WithMaxConns limits the number of connections to one agent. The default is [DefaultMaxConns].
+// When all connections are in use, a request waits for a free one. Requests that take long, such as
+// blocking queries, do not count. Neither do the probes of the Client.
 //
 // By default an agent accepts 100 connections per client IP, shared by all programs on that machine.
 func WithMaxConns(n int) Option {
@@ -414,10 +478,12 @@ func WithMaxConns(n int) Option {
 	}
 }
 
-// WithMaxResponseSize limits the size of a response in bytes. The default is DefaultMaxResponseSize for Members and Client.Do, and 1 MiB for
-// all other methods. Logs, profiles and responses through HTTPClient have no limit.
+// WithMaxResponseSize limits the size of a response in bytes. The default is
+// [DefaultMaxResponseSize] for [Agent.Members] and [Client.Do], and 1 MiB for all other methods.
+// Logs, profiles and responses through [Client.HTTPClient] have no limit.
 //
-// A typed method takes at most ten times the limit in memory. It refuses a response that has too many values for that with ErrInvalidResponse.
+// A typed method takes at most ten times the limit in memory. It refuses a response that has too
+// many values for that with [ErrInvalidResponse].
 func WithMaxResponseSize(bytes int64) Option {
 	return func(s *settings) error {
 		if bytes < 1 {
@@ -428,19 +494,24 @@ func WithMaxResponseSize(bytes int64) Option {
 	}
 }
 
-// WithCompression requests compressed responses, which is off by default. It helps only on slow networks, because agents take longer to
-// compress a response than to make it.
+// WithCompression requests compressed responses, which is off by default. It helps only on slow
+// networks, because agents take longer to compress a response than to make it.
 func WithCompression(enabled bool) Option {
 	return func(s *settings) error { s.config.Compression = enabled; return nil }
 }
 
-// WithRetries sets how often a request is sent again after a temporary failure (ErrUnavailable). The default is DefaultRetries.
+// WithRetries sets how often a request is sent again after a temporary failure ([ErrUnavailable]).
+// The default is [DefaultRetries].
 //
-// While the region's leader cannot be reached, as during an election, each retry also waits for it: for up to 2 s, 4 s, and then 8 s each, which is
-// about 20 s by default. New writes are held back as long. Calls with a context from FailFast do not wait. With 0, no request waits or is retried.
+// While the region's leader cannot be reached, as during an election, each retry also waits for it:
+// for up to 2 s, 4 s, and then 8 s each, which is about 20 s by default. New writes are held back
+// as long. Calls with a context from [FailFast] do not wait. With 0, no request waits or is
+// retried.
 //
-// A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it dispatches a job with an idempotency_token. With
-// WithAddresses, a request has failed when the other agents have failed too. After 100 failed retries, the Client allows only one retry per second.
+// A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it
+// dispatches a job with an idempotency_token. With [WithAddresses], a request has failed when the
+// other agents have failed too. After 100 failed retries, the Client allows only one retry per
+// second.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {
@@ -451,21 +522,23 @@ func WithRetries(n int) Option {
 	}
 }
 
-// WithWaitForReady tells the Client that its addresses are Nomad's, so that even its first call waits for a cluster that is down or elects a leader. The
-// first write waits until the leader has responded to a probe. If that takes longer than the retries would, the write is sent anyway. Use
+// WithWaitForReady tells the Client that its addresses are Nomad's, so that even its first call
+// waits for a cluster that is down or elects a leader. The first write waits until the leader has
+// responded to a probe. If that takes longer than the retries would, the write is sent anyway. Use
 // this option in programs that make only a few calls, such as a step of a pipeline.
 //
-// Without it, calls wait only after Nomad has responded once, so that a mistyped address fails within about 2 s. With it, that takes as long as
-// WithRetries allows, by default about 20 s.
+// Without it, calls wait only after Nomad has responded once, so that a mistyped address fails
+// within about 2 s. With it, that takes as long as [WithRetries] allows, by default about 20 s.
 func WithWaitForReady() Option {
 	return func(s *settings) error { s.config.WaitForReady = true; return nil }
 }
 
-// WithLogger sets the logger. Each attempt of a request is logged at level debug. By default nothing is logged.
+// WithLogger sets the logger. Each attempt of a request is logged at level debug. By default
+// nothing is logged.
 //
 // These are logged at level warn: a failover to another agent, a file that can no longer be used,
-// and, once each, a proxy that refuses the Client's probes and a request through HTTPClient to an
-// address that the Client does not know.
+// and, once each, a proxy that refuses the Client's probes and a request through
+// [Client.HTTPClient] to an address that the Client does not know.
 func WithLogger(logger *slog.Logger) Option {
 	return func(s *settings) error {
 		if logger == nil {

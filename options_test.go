@@ -18,6 +18,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -29,6 +30,9 @@ import (
 
 const malformedUser = "the user or password in the address is malformed: want https://user:password@host:port with special characters " +
 	"escaped, such as %2C for a comma, or use WithBasicAuth or NOMAD_HTTP_AUTH"
+
+const useWithTransport = ", because the http.Client makes its own connections: " +
+	"to add tracing or other behavior to this library's connections, use WithTransport instead"
 
 const forms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
 
@@ -161,8 +165,8 @@ func TestBadOptions(t *testing.T) {
 		{"WithTLS: CAPEM: want a PEM certificate", []nomad.Option{nomad.WithTLS(nomad.TLS{CAPEM: []byte("x")})}},
 		{"WithTLSConfig: the configuration is nil", []nomad.Option{nomad.WithTLSConfig(nil)}},
 		{"WithHTTPClient: the client is nil", []nomad.Option{nomad.WithHTTPClient(nil)}},
-		{"WithHTTPClient: it cannot be combined with TLS, WithMaxConns and a unix address", []nomad.Option{nomad.WithHTTPClient(http.DefaultClient), nomad.WithMaxConns(1)}},
-		{"WithHTTPClient: it cannot be combined with TLS, WithMaxConns and a unix address", []nomad.Option{nomad.WithHTTPClient(http.DefaultClient), nomad.WithAddress("unix:///a")}},
+		{"WithHTTPClient: it cannot be combined with WithMaxConns" + useWithTransport, []nomad.Option{nomad.WithHTTPClient(http.DefaultClient), nomad.WithMaxConns(1)}},
+		{"WithHTTPClient: it cannot be combined with the address unix:///a" + useWithTransport, []nomad.Option{nomad.WithHTTPClient(http.DefaultClient), nomad.WithAddress("unix:///a")}},
 		{"WithTransport: the function is nil", []nomad.Option{nomad.WithTransport(nil)}},
 		{"WithTransport: the function returned nil", []nomad.Option{nomad.WithTransport(nilTransport)}},
 		{"WithTimeout(0s): want more than 0", []nomad.Option{nomad.WithTimeout(0)}},
@@ -772,5 +776,54 @@ func TestCopyForOneOfTheAddresses(t *testing.T) {
 		_, err = single.Agent.Servers(t.Context())
 		require.NoError(t, err)
 		assert.Equal(t, hasPassword, authorization != "", address)
+	}
+}
+
+func TestHTTPClientWithTLSVariable(t *testing.T) {
+	clearEnvironment(t)
+	t.Setenv("NOMAD_CACERT", testkit.NewPKI(t).CAFile)
+	_, err := nomad.NewClient(nomad.FromEnvironment(), nomad.WithHTTPClient(http.DefaultClient))
+	assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+	assert.EqualError(t, err, "nomad: WithHTTPClient: it cannot be combined with the TLS settings of NOMAD_CACERT"+useWithTransport)
+}
+
+// silentTransport never responds.
+type silentTransport struct{}
+
+func (silentTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	<-req.Context().Done()
+	return nil, req.Context().Err()
+}
+
+func TestTimeoutOfHTTPClient(t *testing.T) {
+	own := func(timeout time.Duration) nomad.Option {
+		return nomad.WithHTTPClient(&http.Client{Transport: silentTransport{}, Timeout: timeout})
+	}
+	const short, explicit = 500 * time.Millisecond, 3 * time.Second
+	for name, test := range map[string]struct {
+		opts         []nomad.Option
+		call, stream time.Duration
+	}{
+		"none":               {[]nomad.Option{own(0)}, nomad.DefaultTimeout, nomad.DefaultTimeout},
+		"short":              {[]nomad.Option{own(short)}, short, nomad.DefaultTimeout},
+		"long":               {[]nomad.Option{own(time.Hour)}, time.Hour, nomad.DefaultTimeout},
+		"replaced":           {[]nomad.Option{own(short), own(0)}, nomad.DefaultTimeout, nomad.DefaultTimeout},
+		"WithTimeout before": {[]nomad.Option{nomad.WithTimeout(explicit), own(short)}, explicit, explicit},
+		"WithTimeout after":  {[]nomad.Option{own(short), nomad.WithTimeout(explicit)}, explicit, explicit},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			client, err := testkit.NewClient(t, test.opts...).With(nomad.WithRegion("eu"))
+			require.NoError(t, err)
+
+			began := time.Now()
+			_, err = client.Agent.Members(t.Context())
+			assert.ErrorIs(t, err, context.DeadlineExceeded, name)
+			assert.Equal(t, test.call, time.Since(began), name)
+
+			began = time.Now()
+			_, err = client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+			assert.ErrorIs(t, err, context.DeadlineExceeded, name)
+			assert.Equal(t, test.stream, time.Since(began), name)
+		})
 	}
 }

@@ -24,7 +24,7 @@ type stream struct {
 // open sends the request of a stream and returns when the response has begun. The timeout holds until it is cleared in the watchdog.
 func (c *Client) open(ctx context.Context, s *stream) error {
 	ctx = s.watchdog.Start(ctx, stallLimit)
-	s.watchdog.SetLimit(c.settings.config.Timeout + s.request.call.Wait)
+	s.watchdog.SetLimit(c.settings.config.StreamTimeout + s.request.call.Wait)
 	res, err := c.send(ctx, s.request)
 	if err != nil {
 		s.Close()

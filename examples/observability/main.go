@@ -66,6 +66,7 @@ func run(ctx context.Context, options ...nomad.Option) error {
 	instrument := nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
 		return otelhttp.NewTransport(next, otelhttp.WithTracerProvider(spans),
 			otelhttp.WithMeterProvider(metric.NewMeterProvider(metric.WithReader(registry))),
+			otelhttp.WithFilter(func(r *http.Request) bool { return !nomad.IsProbe(r) }), // Probes have no parent span.
 			otelhttp.WithSpanNameFormatter(func(_ string, r *http.Request) string { return r.Method + " " + r.URL.Path }))
 	})
 	client, err := nomad.NewClient(append(options, instrument)...)

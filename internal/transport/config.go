@@ -24,6 +24,7 @@ type Config struct {
 	Header    http.Header // of all requests
 
 	Timeout         time.Duration
+	StreamTimeout   time.Duration // replaces Timeout for streams, which ignore http.Client.Timeout
 	Retries         int
 	WaitForReady    bool
 	MaxResponseSize int64 // 0 for the limits of the endpoints

@@ -17,13 +17,13 @@ var (
 	ErrOutcomeUnknown   = errors.New("nomad: outcome unknown")
 	ErrInvalidArgument  = errors.New("nomad: invalid argument")
 	ErrPermissionDenied = errors.New("nomad: permission denied")
-	ErrInvalidToken     = errors.New("nomad: invalid ACL token")
+	ErrInvalidToken     = newKindOf(ErrPermissionDenied, "nomad: invalid ACL token")
 	ErrNotFound         = errors.New("nomad: not found")
 	ErrConflict         = errors.New("nomad: conflict")
 	ErrServerOnly       = errors.New("nomad: the agent is not a server")
 	ErrClientOnly       = errors.New("nomad: the agent is not a client")
-	ErrNoLeader         = errors.New("nomad: no cluster leader")
-	ErrTooManyRequests  = errors.New("nomad: too many requests")
+	ErrNoLeader         = newKindOf(ErrUnavailable, "nomad: no cluster leader")
+	ErrTooManyRequests  = newKindOf(ErrUnavailable, "nomad: too many requests")
 	ErrUnsupported      = errors.New("nomad: not supported by this agent's version")
 	ErrUnhealthy        = errors.New("nomad: the agent is unhealthy")
 	ErrResponseTooLarge = errors.New("nomad: response too large")
@@ -32,6 +32,18 @@ var (
 	ErrStreamStalled    = errors.New("nomad: the stream has stalled")
 	ErrClosed           = errors.New("nomad: use of a closed client or stream")
 )
+
+// A narrowError is a sentinel error that also matches a more general one.
+type narrowError struct {
+	text    string
+	general error
+}
+
+// newKindOf returns a sentinel error that is a special case of general.
+func newKindOf(general error, text string) error { return &narrowError{text, general} }
+
+func (e *narrowError) Error() string        { return e.text }
+func (e *narrowError) Is(target error) bool { return target == e.general }
 
 // StatusError is a response that reports a failure. Programs get it as a nomad.APIError, which documents the fields.
 type StatusError struct {

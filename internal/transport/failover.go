@@ -56,7 +56,7 @@ func (m *monitor) rankOf(a *agent) (rank, error) {
 	case err == nil && a.status.leader != "":
 		return seesLeader, nil
 	case err == nil:
-		return leaderless, newRequestError("nomad: "+a.url.String()+" sees no leader", errors.Join(ErrNoLeader, ErrUnavailable))
+		return leaderless, newRequestError("nomad: "+a.url.String()+" sees no leader", ErrNoLeader)
 	case errors.Is(err, ErrNoLeader):
 		return leaderless, err
 	case isInUse && (errors.Is(err, ErrTooManyRequests) || lacksPassword(err)): // Only the probe did not get through.
@@ -287,7 +287,7 @@ func (m *monitor) reviewAgent(a *attempt, now time.Time) {
 	case a.isOpen, r.repeat != never && !r.isForAgent, a.ticket.Withdraw():
 		a.cancel(&cause{err: errLeft})
 	case !now.Before(r.deadline.Add(r.Wait)): // The agent may still act on it, but a request through HTTPClient has no timeout of its own.
-		a.cancel(&cause{context.DeadlineExceeded, r.config.Timeout})
+		a.cancel(&cause{context.DeadlineExceeded, r.timeout()})
 	}
 }
 

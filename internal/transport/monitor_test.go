@@ -453,3 +453,25 @@ func TestSlowLogger(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+func TestIsProbe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		isProbe := map[string]bool{}
+		_, client := three(t, nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return testkit.RoundTripper(func(req *http.Request) (*http.Response, error) {
+				mu.Lock()
+				isProbe[req.URL.RequestURI()] = nomad.IsProbe(req)
+				mu.Unlock()
+				return next.RoundTrip(req)
+			})
+		}))
+		_, err := client.Status.Leader(t.Context())
+		require.NoError(t, err)
+		assert.Equal(t, map[string]bool{
+			"/v1/status/leader?stale=true": true,
+			"/v1/status/peers?stale=true":  true,
+			"/v1/status/leader":            false,
+		}, isProbe)
+	})
+}

@@ -123,7 +123,12 @@ func BlockingWait(query url.Values) time.Duration { return withJitter(blockingWa
 func withJitter(wait time.Duration) time.Duration { return wait + wait/16 }
 
 // timeout returns how long the request and its retries may take.
-func (r *request) timeout() time.Duration { return r.config.Timeout + withJitter(r.blocking) }
+func (r *request) timeout() time.Duration {
+	if r.isStream {
+		return r.config.StreamTimeout
+	}
+	return r.config.Timeout + withJitter(r.blocking)
+}
 
 func (r *request) method() string { return cmp.Or(r.original.Method, http.MethodGet) }
 
