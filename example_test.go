@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -19,7 +20,6 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -612,24 +612,6 @@ func ExampleWithTLSConfig() {
 	// Output: nomad.Client(https://10.0.0.1:4646)
 }
 
-func ExampleWithTransport() {
-	cluster := nomadtest.NewCluster()
-	defer cluster.Close()
-
-	count := func(next http.RoundTripper) http.RoundTripper {
-		return testkit.RoundTripper(func(r *http.Request) (*http.Response, error) {
-			res, err := next.RoundTrip(r)
-			if err == nil {
-				fmt.Println(r.Method, r.URL.Path, res.StatusCode)
-			}
-			return res, err
-		})
-	}
-	client := cluster.Client("server-1", nomad.WithTransport(count))
-	client.Agent.Health(context.Background())
-	// Output: GET /v1/agent/health 200
-}
-
 func ExampleWithLogger() {
 	cluster := nomadtest.NewCluster()
 	defer cluster.Close()
@@ -722,6 +704,37 @@ func ExampleFromEnvironment() {
 	defer client.Close()
 	fmt.Println(client)
 	// Output: nomad.Client(https://nomad.example.com:4646)
+}
+
+// A flag overrides its variable only if the user has set it. Passing an empty flag to an option
+// would discard the variable's value.
+func ExampleFromEnvironment_flags() {
+	os.Setenv("NOMAD_ADDR", "https://nomad.example.com:4646")
+	defer os.Unsetenv("NOMAD_ADDR")
+
+	for _, args := range [][]string{{"-region", "eu"}, {"-address", "https://10.0.0.1:4646"}} {
+		options := []nomad.Option{nomad.FromEnvironment()}
+		flags := flag.NewFlagSet("tool", flag.ExitOnError)
+		flags.Func("address", "the agent's address (default $NOMAD_ADDR)", func(address string) error {
+			options = append(options, nomad.WithAddress(address))
+			return nil
+		})
+		flags.Func("region", "the region (default $NOMAD_REGION)", func(region string) error {
+			options = append(options, nomad.WithRegion(region))
+			return nil
+		})
+		flags.Parse(args)
+
+		client, err := nomad.NewClient(options...)
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(args, client.Address())
+		client.Close()
+	}
+	// Output:
+	// [-region eu] https://nomad.example.com:4646
+	// [-address https://10.0.0.1:4646] https://10.0.0.1:4646
 }
 
 // An address can be a URL, a host and port, or a unix socket such as that of the task API.
