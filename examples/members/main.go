@@ -1,4 +1,6 @@
-package main // kept for old scripts: use nomadops status, in the folder cmd/nomadops
+// Deprecated: Use "nomadops status" from cmd/nomadops instead. This program is not an example, and
+// exists only for scripts that already call it.
+package main
 
 import "github.com/nomad-go/nomad/cmd/nomadops/ops"
 
