@@ -61,13 +61,13 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	if err := run(ctx, client.Agent, acting.Agent); err != nil && ctx.Err() == nil {
+	if err := run(ctx, client.Agent, acting); err != nil && ctx.Err() == nil {
 		log.Fatal(err)
 	}
 }
 
 // run forces each server to leave that stays failed, until the watch ends.
-func run(ctx context.Context, agent, acting *nomad.Agent) error {
+func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 	pool, synced := map[string]nomad.MemberStatus{}, false
 	for event, err := range watch.Members(ctx, agent, watch.Options{Interval: *interval, FailedFor: *after}) {
 		log := slog.With("server", event.Name())
@@ -84,11 +84,7 @@ func run(ctx context.Context, agent, acting *nomad.Agent) error {
 		case *dryRun:
 			log.Info("would be forced to leave")
 		default:
-			_, err := acting.Health(ctx, nomad.RoleServer) // An agent without a leader may be cut off from servers that are alive.
-			if err == nil {
-				err = acting.ForceLeave(ctx, event.Name())
-			}
-			if err != nil {
+			if err := forceLeave(ctx, acting, event.After); err != nil {
 				log.Warn("not forced to leave", "error", err)
 			} else {
 				log.Info("forced to leave")
@@ -100,4 +96,21 @@ func run(ctx context.Context, agent, acting *nomad.Agent) error {
 		}
 	}
 	return nil
+}
+
+// forceLeave forces a server to leave, unless the agent's region or the server's has no leader.
+func forceLeave(ctx context.Context, client *nomad.Client, server nomad.Member) error {
+	// An agent without a leader may be cut off from servers that are alive.
+	if _, err := client.Agent.Health(ctx, nomad.RoleServer); err != nil {
+		return err
+	}
+	// Without a leader in the server's own region, ForceLeave returns nil but Raft keeps the server.
+	region, err := client.With(nomad.WithRegion(server.Region()))
+	if err != nil {
+		return err
+	}
+	if _, err := region.Status.Leader(ctx); err != nil {
+		return err
+	}
+	return client.Agent.ForceLeave(ctx, server.Name)
 }

@@ -53,7 +53,7 @@ func TestReaper(t *testing.T) {
 				time.AfterFunc(5*time.Minute, func() { test.happens(cluster) })
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
 				defer cancel()
-				run(ctx, cluster.Client("server-1").Agent, cluster.Client("server-1", nomad.WithRetries(0)).Agent)
+				run(ctx, cluster.Client("server-1").Agent, cluster.Client("server-1", nomad.WithRetries(0)))
 
 				members, err := cluster.Client("server-2").Agent.Members(t.Context())
 				if err != nil {
@@ -90,7 +90,7 @@ func TestRandomFailures(t *testing.T) {
 			*keep, *dryRun = 3, false
 			ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 			defer cancel()
-			go run(ctx, first.Client().Agent, first.Client(nomad.WithRetries(0)).Agent)
+			go run(ctx, first.Client().Agent, first.Client(nomad.WithRetries(0)))
 
 			down, forced := map[string]time.Time{}, 0
 			for ctx.Err() == nil {
@@ -123,6 +123,37 @@ func TestRandomFailures(t *testing.T) {
 	}
 }
 
+// TestOtherRegionWithoutLeader has a failed server in a region that has no leader, while the agent's
+// own region has one.
+func TestOtherRegionWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(5, nomadtest.Region("eu")))
+		agent := cluster.Agent("server-1")
+		agent.Inject(nomadtest.Status(500, "No cluster leader"), nomadtest.On("/v1/status/leader"))
+		cluster.Agent("server-6").Stop()
+		var log bytes.Buffer
+		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+		*keep = 3
+		*dryRun = false
+		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+		defer cancel()
+		run(ctx, agent.Client().Agent, agent.Client(nomad.WithRetries(0)))
+
+		askedRegion := ""
+		for _, r := range agent.Requests() {
+			switch r.Path {
+			case "/v1/status/leader":
+				askedRegion = r.Query.Get("region")
+			case "/v1/agent/force-leave":
+				t.Errorf("%s was forced to leave", r.Query.Get("node"))
+			}
+		}
+		if askedRegion != "eu" || !strings.Contains(log.String(), `msg="not forced to leave" server=server-6.eu`) {
+			t.Errorf("asked for the leader of %q, want eu and a warning in the log:\n%s", askedRegion, &log)
+		}
+	})
+}
+
 // TestHelp says what Nomad does already.
 func TestHelp(t *testing.T) {
 	if help := flag.Lookup("after").Usage; !strings.Contains(help, "CleanupDeadServers") {
@@ -136,10 +167,11 @@ func TestOnce(t *testing.T) {
 		*once = true
 		defer func() { *once = false }()
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		agent := cluster.Client("server-1").Agent
-		run(t.Context(), agent, agent)
+		client := cluster.Client("server-1")
+		agent := client.Agent
+		run(t.Context(), agent, client)
 		cluster.Agent("server-3").Stop()
 		time.AfterFunc(time.Minute, func() { agent.ForceLeave(t.Context(), "server-3.global", nomad.RemoveFromMembers()) })
-		run(t.Context(), agent, agent)
+		run(t.Context(), agent, client)
 	})
 }
