@@ -10,6 +10,7 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"net"
 	"os"
 	"slices"
 	"time"
@@ -34,7 +35,8 @@ func run(ctx context.Context, args []string) error {
 		cluster := nomadtest.NewCluster(nomadtest.Servers(3))
 		defer cluster.Close()
 		added := cluster.AddServer("server-4", nomadtest.Unjoined())
-		return replace(ctx, cluster.Client("server-1"), "server-1.global", added.URL(), added.SerfAddr(), cluster.Agent("server-1").Stop)
+		addresses := survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
+		return replace(ctx, cluster.Client("server-1"), "server-1.global", added.URL(), added.SerfAddr(), cluster.Agent("server-1").Stop, addresses)
 	}
 	if len(args) != 3 {
 		return fmt.Errorf("arguments %q: want the name of the old server and the HTTP and gossip addresses of the new one, or none", args)
@@ -48,7 +50,8 @@ func run(ctx context.Context, args []string) error {
 }
 
 // replace joins a new server and removes the old one. It calls stop when the old one may be stopped.
-func replace(ctx context.Context, client *nomad.Client, old, httpAddress, gossipAddress string, stop func()) error {
+// The options tell survey.Run how to find the leader's HTTP address.
+func replace(ctx context.Context, client *nomad.Client, old, httpAddress, gossipAddress string, stop func(), opts ...survey.Option) error {
 	former, err := member(ctx, client, old)
 	if err != nil {
 		return err
@@ -81,26 +84,64 @@ func replace(ctx context.Context, client *nomad.Client, old, httpAddress, gossip
 	}
 
 	stop()
-	hasStatus := func(want ...nomad.MemberStatus) func() error {
-		return func() error {
-			m, err := member(ctx, added, old)
-			if m != nil && !slices.Contains(want, m.Status) {
-				return fmt.Errorf("%s is still %s", old, m.Status)
-			}
-			return err
-		}
-	}
-	if err := until(ctx, hasStatus(nomad.StatusFailed, nomad.StatusLeft)); err != nil {
-		return err
-	}
-	if err := added.Agent.ForceLeave(ctx, old, nomad.RemoveFromMembers()); err != nil {
-		return err
-	}
-	if err := until(ctx, hasStatus()); err != nil { // until it is no member at all
+	if err := until(ctx, func() error { return remove(ctx, added, *former, opts) }); err != nil {
 		return err
 	}
 	log.Printf("%s has replaced %s", self.Member.Name, old)
 	return nil
+}
+
+// remove makes one attempt to remove a stopped server. It returns nil only if the server is gone
+// from the members and from Raft.
+func remove(ctx context.Context, client *nomad.Client, old nomad.Member, opts []survey.Option) error {
+	leader, err := connectToLeader(ctx, client, opts)
+	if err != nil {
+		return err
+	}
+	// A follower can drop a server that the leader still lists, so both lists count.
+	for _, agent := range []*nomad.Client{leader, client} {
+		listed, err := member(ctx, agent, old.Name)
+		if err != nil {
+			return err
+		}
+		if listed == nil {
+			continue
+		}
+		if listed.Status == nomad.StatusFailed || listed.Status == nomad.StatusLeft {
+			if err := agent.Agent.ForceLeave(ctx, old.Name, nomad.RemoveFromMembers()); err != nil {
+				return err
+			}
+		}
+		return fmt.Errorf("%s was still listed as %s", old.Name, listed.Status)
+	}
+	peers, err := client.Status.Peers(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.Contains(peers, net.JoinHostPort(old.Addr.String(), old.Tags["port"])) {
+		return fmt.Errorf("%s is still a Raft peer", old.Name)
+	}
+	return nil
+}
+
+// connectToLeader returns a copy of the Client for the region's leader, and fails if there is no
+// leader. If the leader's HTTP API cannot be reached, it logs that and returns the Client itself.
+func connectToLeader(ctx context.Context, client *nomad.Client, opts []survey.Option) (*nomad.Client, error) {
+	address, err := client.Status.Leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	report, err := survey.Run(ctx, client, opts...)
+	if err != nil {
+		return nil, err
+	}
+	for _, server := range report.Servers {
+		if server.Member.IsLeader(address) && server.Health != nil {
+			return survey.Direct(client, server.Address, nomad.RoleServer, server.Member.Region())
+		}
+	}
+	log.Print("the leader's HTTP API cannot be reached, so its list of members is not checked")
+	return client, nil
 }
 
 // member returns the member with a name, or nil if there is none.

@@ -10,7 +10,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // TestReplace replaces all servers. An operator takes a minute to stop each old one, and it is not forced to leave before that.
@@ -32,6 +34,45 @@ func TestReplace(t *testing.T) {
 		}
 		assert.Equal(t, []string{"server-4.global (alive)", "server-5.global (alive)", "server-6.global (alive)"}, names)
 	})
+}
+
+// TestOldServerLingers checks that the replacement is not reported while the new server has dropped
+// the old one, but the region as a whole has not.
+func TestOldServerLingers(t *testing.T) {
+	for name, linger := range map[string]func(leader, added, old *nomadtest.Agent){
+		"the leader lists it": func(leader, _, old *nomadtest.Agent) {
+			body := fmt.Sprintf(`{"ServerName": %q, "ServerRegion": "global", "Members": [{"Name": %q, "Status": "left"}]}`,
+				leader.Name(), old.MemberName())
+			leader.Inject(nomadtest.Status(200, body), nomadtest.On("members"), nomadtest.For(time.Minute))
+		},
+		"it is a Raft peer": func(_, added, old *nomadtest.Agent) {
+			body := fmt.Sprintf("[%q]", old.RPCAddr())
+			added.Inject(nomadtest.Status(200, body), nomadtest.On("/v1/status/peers"), nomadtest.For(time.Minute))
+		},
+		"there is no leader": func(_, added, _ *nomadtest.Agent) {
+			added.Inject(nomadtest.Status(500, "No cluster leader"), nomadtest.On("/v1/status/leader"), nomadtest.For(time.Minute))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				leader := cluster.Agent("server-1")
+				require.True(t, leader.TakeLead())
+				old := cluster.Agent("server-3")
+				added := cluster.AddServer("server-4", nomadtest.Unjoined())
+				var stopped time.Time
+				stop := func() {
+					old.Stop()
+					stopped = time.Now()
+					linger(leader, added, old)
+				}
+				addresses := survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
+
+				require.NoError(t, replace(t.Context(), leader.Client(), old.MemberName(), added.URL(), added.SerfAddr(), stop, addresses))
+				assert.GreaterOrEqual(t, time.Since(stopped), time.Minute)
+			})
+		})
+	}
 }
 
 // TestReplaceInTrouble has another server that is down. The old one must not be stopped then.
