@@ -217,7 +217,7 @@ func headings(t *testing.T, file string) []string {
 	return anchors
 }
 
-// TestVersionsAreNamed checks that documents name the versions of Nomad that were recorded.
+// TestVersionsAreNamed checks that testing.md names the versions of Nomad that were recorded.
 func TestVersionsAreNamed(t *testing.T) {
 	recordings, err := wire.Stored()
 	require.NoError(t, err)
@@ -227,9 +227,7 @@ func TestVersionsAreNamed(t *testing.T) {
 	}
 	last := len(versions) - 1
 	want := strings.Join(versions[:last], ", ") + " and " + versions[last]
-	for _, file := range []string{"../README.md", "../CHANGELOG.md", "../CONTRIBUTING.md"} {
-		content, err := os.ReadFile(file)
-		require.NoError(t, err)
-		assert.Contains(t, string(content), want, file)
-	}
+	content, err := os.ReadFile("testing.md")
+	require.NoError(t, err)
+	assert.Contains(t, string(content), want)
 }

@@ -4,6 +4,7 @@ package docs
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -21,6 +22,7 @@ import (
 
 // These ACL policies grant exactly the capabilities that the manual names for each program.
 const (
+	listPolicy    = `node { policy = "read" }`
 	removePolicy  = `node { policy = "read" }` + "\n" + `agent { policy = "write" }`
 	restartPolicy = `node { policy = "read" }` + "\n" + `operator { policy = "read" }`
 	deployPolicy  = `namespace "default" { capabilities = ["submit-job"] }`
@@ -31,7 +33,8 @@ const (
 //
 // The steps share one cluster, and follow what an operator would do. A fourth server joins, and
 // one of the first three dies. The dead server is removed, because it would block a rolling restart.
-// Then all servers are restarted, and a job is deployed while the leader is down.
+// Then all servers are restarted, and a job is deployed while the leader is down. Finally two
+// servers die, and the removal has to refuse to work without a quorum.
 func TestProgramsOnRealServers(t *testing.T) {
 	binary := os.Getenv("NOMAD_BIN")
 	if binary == "" {
@@ -46,6 +49,7 @@ func TestProgramsOnRealServers(t *testing.T) {
 	t.Cleanup(func() { admin.Close() })
 	r := &realRegion{cluster: cluster, admin: admin}
 
+	listEnv := r.environment(t, "list", listPolicy)
 	removeEnv := r.environment(t, "remove", removePolicy)
 	restartEnv := r.environment(t, "restart", restartPolicy)
 	deployEnv := r.environment(t, "deploy", deployPolicy)
@@ -57,29 +61,41 @@ func TestProgramsOnRealServers(t *testing.T) {
 	dead.Kill()
 
 	// The programs are built after the crash, because gossip needs about 40 s to notice it.
-	removeSource, deploySource := readmePrograms(t)
-	remove := buildProgram(t, removeSource)
+	listSource, deploySource := readmePrograms(t)
+	list := buildProgram(t, listSource)
+	remove := buildProgram(t, removeProgram(t))
 	deploy := buildProgram(t, deploySource)
 	restart := buildProgram(t, restartProgram(t))
 
+	t.Run("list the members", func(t *testing.T) {
+		output, err := list.run(t, append(listEnv, r.addresses(dead)))
+		require.NoError(t, err)
+		for _, server := range r.running() {
+			assert.Contains(t, output, memberName(server)+" alive\n")
+		}
+	})
+
 	removed := t.Run("remove a dead server", func(t *testing.T) {
 		name := memberName(dead)
-		env := append(removeEnv, r.addresses(dead))
-		eventually(t, name+" is no longer listed as alive by any server", func() bool {
-			return !slices.Contains(r.statusesOf(t, name), nomad.StatusAlive)
-		})
-
+		env := append(removeEnv, r.addresses(r.follower(t)))
 		for _, refused := range []string{"server-9.global", memberName(r.follower(t))} {
 			_, err := remove.run(t, env, refused)
 			require.Error(t, err, refused)
 		}
 		require.Len(t, memberStatuses(t, admin), 4)
 
+		leader, err := r.leader(t).Client()
+		require.NoError(t, err)
+		defer leader.Close()
+		eventually(t, "the leader no longer lists "+name+" as alive", func() bool {
+			return memberStatuses(t, leader)[name] != nomad.StatusAlive
+		})
+
 		output, err := remove.run(t, env, name)
 		require.NoError(t, err)
-		for _, server := range r.running() {
-			assert.Contains(t, output, memberName(server)+": healthy\n")
-		}
+		assert.Equal(t, "removed "+name+"\n", output)
+		assert.NotContains(t, memberStatuses(t, leader), name)
+		assert.NotContains(t, r.voters(t), name)
 		eventually(t, name+" is in no server's list of members", func() bool {
 			return len(r.statusesOf(t, name)) == 0
 		})
@@ -119,6 +135,28 @@ func TestProgramsOnRealServers(t *testing.T) {
 		r.request(t, http.MethodGet, "/v1/job/web", nil, &job)
 		assert.Len(t, job.TaskGroups, 1)
 		assert.LessOrEqual(t, job.Version, 1, "the README allows one extra version")
+	})
+
+	t.Run("remove a server without a quorum", func(t *testing.T) {
+		survivor := r.follower(t)
+		killed := r.leader(t)
+		for _, server := range r.running() {
+			if server != survivor {
+				server.Kill()
+			}
+		}
+		client, err := survivor.Client()
+		require.NoError(t, err)
+		defer client.Close()
+		eventually(t, survivor.Name+" has no leader", func() bool {
+			_, err := client.Status.Leader(t.Context())
+			return errors.Is(err, nomad.ErrNoLeader)
+		})
+
+		output, err := remove.run(t, append(removeEnv, r.addresses(survivor)), memberName(killed))
+		require.Error(t, err)
+		assert.Contains(t, output, "removing a server requires a leader")
+		assert.Contains(t, memberStatuses(t, client), memberName(killed))
 	})
 }
 
