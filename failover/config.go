@@ -22,7 +22,7 @@ const socketAddress = "http://127.0.0.1"
 
 // addressList matches a comma that separates addresses, because a scheme or nothing follows it, or
 // because it stands among host names. A comma in a password or in a path does not match.
-var addressList = regexp.MustCompile(`(?i),\s*((https?|unix)://|$)|^(https?://)?[^/?#]*,[^/?#@]*$`)
+var addressList = regexp.MustCompile(`(?i),\s*((https?|unix)://|$)|^(https?://)?[^/?#]*/?,[^/?#@]*$`)
 
 // splitAddresses returns the addresses in the value of api.Config.Address. There is at least one.
 func splitAddresses(value string) []string {
@@ -64,27 +64,53 @@ func copyConfig(config *api.Config) *api.Config {
 }
 
 // fillIn changes config as api.NewClient does, because programs read config.Address and config.URL
-// afterwards. A list of addresses stays as it is, and URL returns the first one. The error says that
-// the official client cannot parse that address.
-func fillIn(config *api.Config, first string) error {
-	filled := *config
-	filled.Address = first
+// afterwards. With several addresses, both stand for the whole list. The error says that the official
+// client cannot parse a single address.
+func fillIn(config *api.Config, addresses []string) error {
+	isList := len(addresses) > 1
+	filled := copyConfig(config)
+	filled.Address = addresses[0]
+	if isList {
+		filled.Address = joinAsURL(addresses)
+	}
 	filled.TLSConfig = nil // A file can be a pipe, which must be read only once.
-	if _, err := api.NewClient(&filled); err != nil {
-		if strings.Contains(first, "@") { // The official error would show the password.
+	if _, err := api.NewClient(filled); err != nil && !isList {
+		if strings.Contains(addresses[0], "@") { // The official error would show the password.
 			return errors.New("invalid address: want https://user:password@host:port, with special characters escaped")
 		}
 		return err
 	}
 	filled.TLSConfig = config.TLSConfig
-	if filled.Address == first {
+	if isList {
 		filled.Address = cmp.Or(config.Address, api.DefaultConfig().Address)
 	}
 	// Goroutines may share a config that is complete, so it is written only if something has changed.
-	if filled.Address != config.Address || parsedAddress(config) == nil && parsedAddress(&filled) != nil {
-		*config = filled
+	if filled.Address != config.Address || !reflect.DeepEqual(parsedAddress(filled), parsedAddress(config)) {
+		*config = *filled
 	}
 	return nil
+}
+
+// addressParts matches the scheme of an address, its user and password, and the rest.
+var addressParts = regexp.MustCompile(`^(\w+://)?([^/?#]*@)?(.*)$`)
+
+// joinAsURL returns a list of addresses in a form that is also a valid URL, such as
+// https://a:4646/,https://b:4646. A program can pass it on to NewClient, which splits it again, or to
+// api.NewClient, which uses the first address and ignores the others as its path.
+//
+// The addresses of a list share one user and password. These appear only in the first address,
+// because url.URL.Redacted would not hide them in the path.
+func joinAsURL(addresses []string) string {
+	var user string
+	var list []string
+	for _, address := range addresses {
+		parts := addressParts.FindStringSubmatch(address)
+		user = cmp.Or(user, parts[2])
+		list = append(list, parts[1]+parts[3])
+	}
+	first := addressParts.FindStringSubmatch(addresses[0])
+	list[0] = first[1] + user + strings.TrimSuffix(first[3], "/") + "/"
+	return strings.Join(list, ",")
 }
 
 // leadsTo reports whether the official client sends its requests to first if it gets conf.Address

@@ -37,6 +37,9 @@ import (
 // option. Like the official client, the result asks for compressed responses. On a fast network,
 // [nomad.WithCompression](false) makes it several times faster.
 //
+// If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
+// of them on to another call of NewClient.
+//
 // Put credentials and TLS settings into config rather than into options. WebSockets, which alloc
 // exec and job actions use, and the clients that [api.Client.GetNodeClient] returns use only those
 // of config, and are not retried.
@@ -50,7 +53,7 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	conf := copyConfig(config)
 	addresses := splitAddresses(cmp.Or(conf.Address, api.DefaultConfig().Address))
 	conf.Address = addresses[0]
-	addressErr := fillIn(config, conf.Address)
+	addressErr := fillIn(config, addresses)
 
 	// With one address and no options, a bad address must fail at the same point as with
 	// api.NewClient. That function refuses some, and for others it lets the requests fail.

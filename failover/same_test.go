@@ -290,6 +290,63 @@ func TestConfigCanBeUsedAgain(t *testing.T) {
 	}
 }
 
+// Programs such as nomad-autoscaler pass the URL of their config on to plugins, which make clients of
+// their own.
+func TestURLStandsForTheList(t *testing.T) {
+	type withURL interface{ URL() *url.URL }
+	if _, ok := any(new(api.Config)).(withURL); !ok {
+		t.Skip("this version of the official client has no Config.URL")
+	}
+	urlOf := func(config *api.Config) *url.URL { return any(config).(withURL).URL() }
+	dead, a, guarded := deadAddress(t), startAgent(t), newAgent(t)
+	guarded.allow = func(r *http.Request) bool {
+		_, password, _ := r.BasicAuth()
+		return password == "secret"
+	}
+	guarded.Start()
+	withPassword := strings.NewReplacer("//", "//u:secret@").Replace
+
+	for name, list := range map[string]string{
+		"commas":             dead + ", " + a.URL + ",",
+		"three addresses":    dead + "/," + deadAddress(t) + "," + a.URL,
+		"path and query":     dead + "/ui?namespace=*," + a.URL + "/ui",
+		"one scheme":         dead + "," + a.Listener.Addr().String(),
+		"no scheme":          strings.ReplaceAll(dead+","+a.URL, "http://", ""),
+		"passwords":          withPassword(dead + "," + guarded.URL),
+		"password in second": dead + "," + withPassword(guarded.URL),
+	} {
+		t.Run(name, func(t *testing.T) {
+			config := &api.Config{Address: dead}
+			newClient(t, config) // The URL of this address must not stay in the config.
+			config.Address = list
+			newClient(t, config)
+			if config.Address != list {
+				t.Errorf("Address = %q; want %q", config.Address, list)
+			}
+			address := config.Address
+			if u := urlOf(config); u != nil {
+				address = u.String()
+				if strings.Contains(u.Redacted(), "secret") {
+					t.Errorf("Redacted() = %q; want no password", u.Redacted())
+				}
+			}
+			listJobs(t, newClient(t, &api.Config{Address: address}))
+		})
+	}
+
+	t.Run("official client", func(t *testing.T) {
+		config := &api.Config{Address: a.URL + "," + dead}
+		newClient(t, config)
+		for _, config := range []*api.Config{config, {Address: urlOf(config).String()}} {
+			official, err := api.NewClient(config)
+			if err != nil {
+				t.Fatal(err)
+			}
+			listJobs(t, official)
+		}
+	})
+}
+
 // A shell passes a pipe for NOMAD_CACERT=<(command).
 func TestCertificateFromPipe(t *testing.T) {
 	if runtime.GOOS == "windows" {
