@@ -44,6 +44,8 @@ type agent struct {
 	allow  func(*http.Request) bool // if not nil, other requests get the status 401
 	conns  atomic.Int64             // the number of open connections
 
+	lookupStatus int // if not 0, the status with which it refuses to read the node
+
 	mu       sync.Mutex
 	requests []*http.Request
 }
@@ -98,6 +100,10 @@ func (a *agent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, `"127.0.0.1:4647"`)
 	case path == "/v1/status/peers":
 		io.WriteString(w, `["127.0.0.1:4647"]`)
+	case path == "/v1/node/node" && a.lookupStatus == http.StatusForbidden:
+		http.Error(w, "Permission denied", http.StatusForbidden)
+	case path == "/v1/node/node" && a.lookupStatus != 0:
+		w.WriteHeader(a.lookupStatus)
 	case path == "/v1/node/node":
 		json.NewEncoder(w).Encode(api.Node{ID: "node", HTTPAddr: a.node, TLSEnabled: r.TLS != nil})
 	case path == "/v1/job/missing":

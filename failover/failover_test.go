@@ -194,6 +194,48 @@ func TestWebSocketWithoutLookup(t *testing.T) {
 	exec(t, newClient(t, &api.Config{Address: dead + "," + a.URL}, failLookups))
 }
 
+// A lookup that is denied is tried at all agents. The WebSocket must not simply follow its last attempt.
+func TestWebSocketAfterDeniedLookup(t *testing.T) {
+	const dead = -1
+	for name, test := range map[string]struct {
+		statuses []int // how each agent responds to the lookup
+		want     int   // the index of the agent that gets the WebSocket
+	}{
+		"the other agent dies":            {[]int{403, dead}, 0},
+		"the other agent fails":           {[]int{403, 503}, 0},
+		"all agents deny it":              {[]int{403, 403}, 0},
+		"the first and the last one die":  {[]int{dead, 403, dead}, 1},
+		"the first one is full":           {[]int{429, 403}, 1},
+		"only the second knows the token": {[]int{403, 0}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var agents []*agent
+			var addresses []string
+			for _, status := range test.statuses {
+				a := newAgent(t)
+				a.lookupStatus = status
+				if status == dead {
+					a.lookupStatus = http.StatusForbidden
+				}
+				a.Start()
+				agents = append(agents, a)
+				addresses = append(addresses, a.URL)
+			}
+			client := newClient(t, &api.Config{Address: strings.Join(addresses, ","), SecretID: "token"})
+			exec(t, client) // Afterwards the client takes all agents to be healthy.
+			for i, a := range agents {
+				if test.statuses[i] == dead {
+					a.Close()
+				}
+			}
+			exec(t, client)
+			if agents[test.want].last("/exec") == nil {
+				t.Errorf("agent %d got no WebSocket", test.want)
+			}
+		})
+	}
+}
+
 func TestAddressWithPathInOption(t *testing.T) {
 	a := newAgent(t)
 	a.prefix = "/nomad"

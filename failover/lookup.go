@@ -16,26 +16,44 @@ func isLookup(req *http.Request) bool {
 	return ok && !strings.Contains(id, "/")
 }
 
-// recorderKey is the context key for a function that recordLookups calls with each attempt.
-type recorderKey struct{}
+// A lookup holds what the attempts of one request for a node have shown.
+type lookup struct {
+	ownToken       string // the token that the official client has put into the request
+	usedOtherToken bool   // whether an attempt was sent with another token, which an option has provided
+	agent          string // the address of the agent that gave the best response, or ""
+	status         int    // the status of that response
+}
+
+// lookupKey is the context key for the *lookup of a request.
+type lookupKey struct{}
 
 // lookUp sends a request that reads a node, and records which agent answered it with which token.
 func (t *transport) lookUp(req *http.Request) (*http.Response, error) {
-	var agent string
-	record := func(attempt *http.Request) {
-		agent, _, _ = strings.Cut(attempt.URL.String(), nodePath)
-		if tokenOf(attempt) != tokenOf(req) {
-			t.usesOptionToken.Store(true)
-		}
-	}
-	ctx := context.WithValue(req.Context(), recorderKey{}, record)
+	l := &lookup{ownToken: tokenOf(req)}
+	ctx := context.WithValue(req.Context(), lookupKey{}, l)
 	res, err := t.agents.Transport.RoundTrip(req.WithContext(ctx))
-	if err == nil && res.StatusCode < http.StatusInternalServerError && agent != "" {
-		t.lookupAgent.Store(&agent)
-	} else {
-		t.lookupAgent.Store(nil)
+	if l.usedOtherToken {
+		t.usesOptionToken.Store(true)
 	}
+	t.lookupAgent.Store(&l.agent)
 	return res, err
+}
+
+// prefers reports whether an agent that has responded with a status is a better choice for a
+// WebSocket than the agents that were tried before it.
+//
+// A token can be allowed to run commands but not to read nodes. Its lookup is tried at every agent,
+// beginning with the one in use, so the first agent that denies it is preferred. Other refusals, such
+// as 404 and 429, can come from a proxy and therefore count less than a denial.
+func (l *lookup) prefers(status int) bool {
+	switch {
+	case status == http.StatusOK:
+		return true
+	case status == http.StatusForbidden:
+		return l.status != http.StatusForbidden
+	}
+	isRefusal := status >= http.StatusBadRequest && status < http.StatusInternalServerError
+	return isRefusal && l.agent == ""
 }
 
 func tokenOf(req *http.Request) string { return strings.TrimSpace(req.Header.Get("X-Nomad-Token")) }
@@ -44,11 +62,20 @@ func tokenOf(req *http.Request) string { return strings.TrimSpace(req.Header.Get
 func recordLookups(next http.RoundTripper) http.RoundTripper {
 	return roundTripFunc(func(attempt *http.Request) (*http.Response, error) {
 		// A probe can have the context of the request that caused it, so the path is checked too.
-		record, ok := attempt.Context().Value(recorderKey{}).(func(*http.Request))
-		if ok && strings.Contains(attempt.URL.Path, nodePath) {
-			record(attempt)
+		l, ok := attempt.Context().Value(lookupKey{}).(*lookup)
+		if !ok || !strings.Contains(attempt.URL.Path, nodePath) {
+			return next.RoundTrip(attempt)
 		}
-		return next.RoundTrip(attempt)
+		agent, _, _ := strings.Cut(attempt.URL.String(), nodePath)
+		if tokenOf(attempt) != l.ownToken {
+			l.usedOtherToken = true
+		}
+		res, err := next.RoundTrip(attempt)
+		if err == nil && res != nil && l.prefers(res.StatusCode) {
+			l.agent = agent
+			l.status = res.StatusCode
+		}
+		return res, err
 	})
 }
 

@@ -25,7 +25,7 @@ type transport struct {
 	first  *url.URL     // the first address, which stands for the agent in use
 
 	// These are set by lookUp.
-	lookupAgent     atomic.Pointer[string] // the address of the agent that answered the last lookup, or nil
+	lookupAgent     atomic.Pointer[string] // the address of the agent that answered the last lookup, if any
 	usesOptionToken atomic.Bool            // whether a lookup was ever sent with the token of an option
 }
 
@@ -102,7 +102,7 @@ func (t *transport) pointAtAgent(req *http.Request) error {
 	}
 	// Right after an agent has failed, it is still in use until a probe has confirmed the failure. By
 	// then another agent has answered the lookup of the node.
-	if answered := t.lookupAgent.Load(); answered != nil {
+	if answered := t.lookupAgent.Load(); answered != nil && *answered != "" {
 		address = *answered
 	}
 	agent, err := url.Parse(address)
