@@ -78,6 +78,9 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 		return nil, err
 	}
 
+	if conf.HttpClient == nil { // The program's own HTTP client decides by itself whom it trusts.
+		acceptServers(direct.Transport.(*http.Transport).TLSClientConfig)
+	}
 	address := client.Address()
 	if path, ok := strings.CutPrefix(address, "unix://"); ok {
 		// Package nomad refuses to combine a socket with config.HttpClient, so direct is ours to change.
