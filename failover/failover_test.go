@@ -3,8 +3,10 @@ package failover_test
 import (
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -160,6 +162,46 @@ func TestTokenOption(t *testing.T) {
 	}
 	if node.last("") != nil {
 		t.Error("the node got a request")
+	}
+}
+
+// The official client reaches a node in another way if its HTTP client has no *http.Transport.
+func TestTokenOptionWithHTTPClient(t *testing.T) {
+	httpClients := map[string]*http.Client{
+		"http.Transport": {Transport: new(http.Transport)},
+		"wrapper":        {Transport: roundTripFunc(new(http.Transport).RoundTrip)},
+		"no transport":   {Timeout: time.Minute},
+	}
+	options := map[string]nomad.Option{
+		"WithToken":  nomad.WithToken("token"),
+		"WithHeader": nomad.WithHeader("Authorization", "Bearer token"),
+	}
+	for clientName, httpClient := range httpClients {
+		for optionName, option := range options {
+			for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError} {
+				t.Run(fmt.Sprintf("%s/%s/%d", clientName, optionName, status), func(t *testing.T) {
+					node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+						w.WriteHeader(status)
+					}))
+					defer node.Close()
+					a := newAgent(t)
+					a.node = node.Listener.Addr().String()
+					a.Start()
+					cat(t, newClient(t, &api.Config{Address: a.URL, HttpClient: httpClient}, option))
+					r := a.last("/cat/alloc")
+					if r == nil || !strings.HasSuffix(r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization"), "token") {
+						t.Error("the agent got no request for the file with the token")
+					}
+
+					// If the node has refused the token of the config, the agent would do the same.
+					client := newClient(t, &api.Config{Address: a.URL, HttpClient: httpClient, SecretID: "own"}, option)
+					_, err := client.AllocFS().Cat(alloc, "file", nil)
+					if err == nil || !strings.Contains(err.Error(), fmt.Sprint("code: ", status)) {
+						t.Errorf("error = %v; want the node's status %d", err, status)
+					}
+				})
+			}
+		}
 	}
 }
 

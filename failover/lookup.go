@@ -56,7 +56,17 @@ func (l *lookup) prefers(status int) bool {
 	return isRefusal && l.agent == ""
 }
 
-func tokenOf(req *http.Request) string { return strings.TrimSpace(req.Header.Get("X-Nomad-Token")) }
+// tokenOf returns the ACL token of a request. Nomad accepts it in either of two headers.
+func tokenOf(req *http.Request) string {
+	if token := strings.TrimSpace(req.Header.Get("X-Nomad-Token")); token != "" {
+		return token
+	}
+	scheme, token, _ := strings.Cut(strings.TrimSpace(req.Header.Get("Authorization")), " ")
+	if strings.EqualFold(scheme, "Bearer") {
+		return token
+	}
+	return ""
+}
 
 // recordLookups wraps the transport of a nomad.Client, where it sees each attempt of a request.
 func recordLookups(next http.RoundTripper) http.RoundTripper {

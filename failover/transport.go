@@ -12,6 +12,9 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
+// filesPath begins the path of a request for the logs or files of an allocation.
+const filesPath = "/v1/client/fs/"
+
 // errAskAgent is a network error, because that makes the official client turn to the agent.
 var errAskAgent = &net.OpError{
 	Op: "dial", Net: "tcp", Err: errors.New("a direct connection to a node requires the token in api.Config"),
@@ -64,7 +67,7 @@ func (t *transport) asHTTPTransport(base *http.Transport) *http.Transport {
 
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if !isFor(req.URL, t.first) {
-		return cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
+		return t.sendElsewhere(req)
 	}
 	req = req.WithContext(req.Context())
 	req.Header = canonical(req.Header) // Otherwise the Client could add a header a second time.
@@ -72,6 +75,23 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return t.lookUp(req)
 	}
 	return t.agents.Transport.RoundTrip(req)
+}
+
+// sendElsewhere sends a request to another host than the agents, such as a node.
+//
+// Requests for logs and files come this way if the program's HTTP client has no *http.Transport, so
+// beforeDial cannot stop them. They lack the token of an option, and the official client would take
+// the node's refusal for the answer. A node can also report an outdated token with the status 500.
+func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
+	res, err := cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
+	if err != nil || !t.usesOptionToken.Load() || !strings.HasPrefix(req.URL.Path, filesPath) {
+		return res, err
+	}
+	if res.StatusCode == http.StatusForbidden || res.StatusCode == http.StatusInternalServerError {
+		res.Body.Close()
+		return nil, errAskAgent
+	}
+	return res, nil
 }
 
 func (t *transport) CloseIdleConnections() {
