@@ -135,6 +135,9 @@ func configOptions(conf *api.Config, addresses []string, direct *http.Client) []
 		agents = append(agents, agentAddress(conf, address))
 	}
 	opts := append(headerOptions(conf), nomad.WithAddresses(agents...), nomad.WithCompression(true))
+	// The official client applies the Timeout of an HTTP client to each call by itself. That Timeout
+	// must not also decide how long retries go on.
+	opts = append(opts, nomad.WithTimeout(nomad.DefaultTimeout))
 	if conf.HttpClient != nil {
 		return append(opts, nomad.WithHTTPClient(direct))
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -124,6 +125,53 @@ func TestTimeout(t *testing.T) {
 	_, _, err := client.Jobs().Info("slow", nil)
 	if err, ok := errors.AsType[net.Error](err); !ok || !err.Timeout() {
 		t.Errorf("error = %v; want a timeout", err)
+	}
+}
+
+// The Timeout of an HTTP client is not the default of WithTimeout, which ends the retries.
+func TestTimeoutLeavesRetriesAlone(t *testing.T) {
+	refuse := roundTripFunc(func(*http.Request) (*http.Response, error) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
+	})
+	long := &http.Client{Transport: refuse, Timeout: time.Hour}
+	short := &http.Client{Transport: refuse, Timeout: time.Second}
+	for name, test := range map[string]struct {
+		httpClient *http.Client
+		opts       []nomad.Option
+		want       time.Duration
+	}{
+		"in the config":   {long, nil, nomad.DefaultTimeout},
+		"in an option":    {nil, []nomad.Option{nomad.WithHTTPClient(short)}, nomad.DefaultTimeout},
+		"and WithTimeout": {long, []nomad.Option{nomad.WithTimeout(time.Minute)}, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config := &api.Config{Address: deadAddress(t), HttpClient: test.httpClient}
+			synctest.Test(t, func(t *testing.T) {
+				client := newClient(t, config, append(test.opts, nomad.WithRetries(1000))...)
+				began := time.Now()
+				_, _, err := client.Jobs().List(nil)
+				if took := time.Since(began); err == nil || took < test.want-10*time.Second || took > test.want {
+					t.Errorf("the call returned %v after %v; want an error after about %v", err, took, test.want)
+				}
+				time.Sleep(time.Minute) // A probe can outlast the call.
+			})
+		})
+	}
+}
+
+// A test can replace the transport of its HTTP client after the program has made its client.
+func TestTransportReplacedAfterwards(t *testing.T) {
+	a := startAgent(t)
+	hc := &http.Client{Timeout: time.Minute}
+	client := newClient(t, &api.Config{Address: a.URL, HttpClient: hc})
+	hc.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		r = r.Clone(r.Context())
+		r.Header.Set("X-Replaced", "yes")
+		return a.Client().Transport.RoundTrip(r)
+	})
+	listJobs(t, client)
+	if a.last("/v1/jobs").Header.Get("X-Replaced") == "" {
+		t.Error("the request did not go through the new transport")
 	}
 }
 
