@@ -81,7 +81,7 @@ func fillIn(config *api.Config, addresses []string) error {
 		return err
 	}
 	filled.TLSConfig = config.TLSConfig
-	if isList {
+	if isList || filled.Address == addresses[0] { // Only the address of a unix socket is overwritten.
 		filled.Address = cmp.Or(config.Address, api.DefaultConfig().Address)
 	}
 	// Goroutines may share a config that is complete, so it is written only if something has changed.

@@ -308,6 +308,7 @@ func TestURLStandsForTheList(t *testing.T) {
 
 	for name, list := range map[string]string{
 		"commas":             dead + ", " + a.URL + ",",
+		"one address":        a.URL + ",",
 		"three addresses":    dead + "/," + deadAddress(t) + "," + a.URL,
 		"path and query":     dead + "/ui?namespace=*," + a.URL + "/ui",
 		"one scheme":         dead + "," + a.Listener.Addr().String(),
