@@ -40,9 +40,9 @@ import (
 // If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
 // of them on to another call of NewClient.
 //
-// Put credentials and TLS settings into config rather than into options. WebSockets, which alloc
-// exec and job actions use, and the clients that [api.Client.GetNodeClient] returns use only those
-// of config, and are not retried.
+// WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
+// returns are not retried, and use only the credentials and TLS settings of config. A token from an
+// option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
 //
 // Calls have no timeout, so give them a context. Event streams and followed logs end when the
 // client switches to another agent.
