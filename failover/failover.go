@@ -37,9 +37,12 @@ import (
 // option. Like the official client, the result asks for compressed responses. On a fast network,
 // [nomad.WithCompression](false) makes it several times faster.
 //
-// Put credentials and TLS settings into config rather than into options. WebSockets, which alloc
-// exec and job actions use, and the clients that [api.Client.GetNodeClient] returns use only those
-// of config, and are not retried.
+// If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
+// of them on to another call of NewClient.
+//
+// WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
+// returns are not retried, and use only the credentials and TLS settings of config. A token from an
+// option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
 //
 // Calls have no timeout, so give them a context. Event streams and followed logs end when the
 // client switches to another agent.
@@ -50,7 +53,7 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	conf := copyConfig(config)
 	addresses := splitAddresses(cmp.Or(conf.Address, api.DefaultConfig().Address))
 	conf.Address = addresses[0]
-	addressErr := fillIn(config, conf.Address)
+	addressErr := fillIn(config, addresses)
 
 	// With one address and no options, a bad address must fail at the same point as with
 	// api.NewClient. That function refuses some, and for others it lets the requests fail.
@@ -75,6 +78,9 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 		return nil, err
 	}
 
+	if conf.HttpClient == nil { // The program's own HTTP client decides by itself whom it trusts.
+		acceptServers(direct.Transport.(*http.Transport).TLSClientConfig)
+	}
 	address := client.Address()
 	if path, ok := strings.CutPrefix(address, "unix://"); ok {
 		// Package nomad refuses to combine a socket with config.HttpClient, so direct is ours to change.

@@ -3,12 +3,15 @@ package failover_test
 import (
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -125,6 +128,53 @@ func TestTimeout(t *testing.T) {
 	}
 }
 
+// The Timeout of an HTTP client is not the default of WithTimeout, which ends the retries.
+func TestTimeoutLeavesRetriesAlone(t *testing.T) {
+	refuse := roundTripFunc(func(*http.Request) (*http.Response, error) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
+	})
+	long := &http.Client{Transport: refuse, Timeout: time.Hour}
+	short := &http.Client{Transport: refuse, Timeout: time.Second}
+	for name, test := range map[string]struct {
+		httpClient *http.Client
+		opts       []nomad.Option
+		want       time.Duration
+	}{
+		"in the config":   {long, nil, nomad.DefaultTimeout},
+		"in an option":    {nil, []nomad.Option{nomad.WithHTTPClient(short)}, nomad.DefaultTimeout},
+		"and WithTimeout": {long, []nomad.Option{nomad.WithTimeout(time.Minute)}, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			config := &api.Config{Address: deadAddress(t), HttpClient: test.httpClient}
+			synctest.Test(t, func(t *testing.T) {
+				client := newClient(t, config, append(test.opts, nomad.WithRetries(1000))...)
+				began := time.Now()
+				_, _, err := client.Jobs().List(nil)
+				if took := time.Since(began); err == nil || took < test.want-10*time.Second || took > test.want {
+					t.Errorf("the call returned %v after %v; want an error after about %v", err, took, test.want)
+				}
+				time.Sleep(time.Minute) // A probe can outlast the call.
+			})
+		})
+	}
+}
+
+// A test can replace the transport of its HTTP client after the program has made its client.
+func TestTransportReplacedAfterwards(t *testing.T) {
+	a := startAgent(t)
+	hc := &http.Client{Timeout: time.Minute}
+	client := newClient(t, &api.Config{Address: a.URL, HttpClient: hc})
+	hc.Transport = roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		r = r.Clone(r.Context())
+		r.Header.Set("X-Replaced", "yes")
+		return a.Client().Transport.RoundTrip(r)
+	})
+	listJobs(t, client)
+	if a.last("/v1/jobs").Header.Get("X-Replaced") == "" {
+		t.Error("the request did not go through the new transport")
+	}
+}
+
 func TestNode(t *testing.T) {
 	a, node := newAgent(t), startAgent(t)
 	a.node = node.Listener.Addr().String()
@@ -163,6 +213,46 @@ func TestTokenOption(t *testing.T) {
 	}
 }
 
+// The official client reaches a node in another way if its HTTP client has no *http.Transport.
+func TestTokenOptionWithHTTPClient(t *testing.T) {
+	httpClients := map[string]*http.Client{
+		"http.Transport": {Transport: new(http.Transport)},
+		"wrapper":        {Transport: roundTripFunc(new(http.Transport).RoundTrip)},
+		"no transport":   {Timeout: time.Minute},
+	}
+	options := map[string]nomad.Option{
+		"WithToken":  nomad.WithToken("token"),
+		"WithHeader": nomad.WithHeader("Authorization", "Bearer token"),
+	}
+	for clientName, httpClient := range httpClients {
+		for optionName, option := range options {
+			for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError} {
+				t.Run(fmt.Sprintf("%s/%s/%d", clientName, optionName, status), func(t *testing.T) {
+					node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+						w.WriteHeader(status)
+					}))
+					defer node.Close()
+					a := newAgent(t)
+					a.node = node.Listener.Addr().String()
+					a.Start()
+					cat(t, newClient(t, &api.Config{Address: a.URL, HttpClient: httpClient}, option))
+					r := a.last("/cat/alloc")
+					if r == nil || !strings.HasSuffix(r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization"), "token") {
+						t.Error("the agent got no request for the file with the token")
+					}
+
+					// If the node has refused the token of the config, the agent would do the same.
+					client := newClient(t, &api.Config{Address: a.URL, HttpClient: httpClient, SecretID: "own"}, option)
+					_, err := client.AllocFS().Cat(alloc, "file", nil)
+					if err == nil || !strings.Contains(err.Error(), fmt.Sprint("code: ", status)) {
+						t.Errorf("error = %v; want the node's status %d", err, status)
+					}
+				})
+			}
+		}
+	}
+}
+
 // TestWebSocketRightAfterFailure opens a WebSocket before any probe can have noticed the failure.
 func TestWebSocketRightAfterFailure(t *testing.T) {
 	for range 10 {
@@ -192,6 +282,48 @@ func TestWebSocketWithoutLookup(t *testing.T) {
 		})
 	})
 	exec(t, newClient(t, &api.Config{Address: dead + "," + a.URL}, failLookups))
+}
+
+// A lookup that is denied is tried at all agents. The WebSocket must not simply follow its last attempt.
+func TestWebSocketAfterDeniedLookup(t *testing.T) {
+	const dead = -1
+	for name, test := range map[string]struct {
+		statuses []int // how each agent responds to the lookup
+		want     int   // the index of the agent that gets the WebSocket
+	}{
+		"the other agent dies":            {[]int{403, dead}, 0},
+		"the other agent fails":           {[]int{403, 503}, 0},
+		"all agents deny it":              {[]int{403, 403}, 0},
+		"the first and the last one die":  {[]int{dead, 403, dead}, 1},
+		"the first one is full":           {[]int{429, 403}, 1},
+		"only the second knows the token": {[]int{403, 0}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var agents []*agent
+			var addresses []string
+			for _, status := range test.statuses {
+				a := newAgent(t)
+				a.lookupStatus = status
+				if status == dead {
+					a.lookupStatus = http.StatusForbidden
+				}
+				a.Start()
+				agents = append(agents, a)
+				addresses = append(addresses, a.URL)
+			}
+			client := newClient(t, &api.Config{Address: strings.Join(addresses, ","), SecretID: "token"})
+			exec(t, client) // Afterwards the client takes all agents to be healthy.
+			for i, a := range agents {
+				if test.statuses[i] == dead {
+					a.Close()
+				}
+			}
+			exec(t, client)
+			if agents[test.want].last("/exec") == nil {
+				t.Errorf("agent %d got no WebSocket", test.want)
+			}
+		})
+	}
 }
 
 func TestAddressWithPathInOption(t *testing.T) {
