@@ -16,6 +16,8 @@ func (w *world) agent(h host, r *request) reply {
 	switch path := r.http.URL.Path; {
 	case h == localAgent && path == "/v1/agent/schedulers":
 		rep = reply{status: 400, body: "Server only endpoint"}
+	case h == localAgent && path == "/v1/agent/keyring/list":
+		rep = reply{status: 501, body: "Invalid method"}
 	case h == localAgent && path == "/v1/agent/health":
 		rep = reply{status: 200, body: `{"client":{"ok":true,"message":"ok"}}`}
 	case h == localAgent:
@@ -114,6 +116,12 @@ func (w *world) server(h host, r *request) reply {
 		return w.carryOut(h, r)
 	case path == "/v1/agent/schedulers":
 		return reply{status: 200, body: `{"server_id":"server"}`}
+	case path == "/v1/agent/keyring/list":
+		return reply{status: 200, body: `{"NumNodes":3}`}
+	case r.is(nodeRead) && w.has(nobody, w.now(), nodeAway):
+		return failure(connectionRefused)
+	case r.is(nodeRead):
+		return reply{status: 200, body: r.call.document()}
 	case r.http.URL.Query().Has("stale"):
 		return w.status(h, path)
 	}

@@ -3,6 +3,7 @@ package simulation
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/nomad-go/nomad"
 )
@@ -27,7 +28,11 @@ func (w *world) knownLimit(promise string, c *call) string {
 		return "the local agent's refusal stands until a server has been discovered"
 	case promise == "succeeds if it can" && w.isStuckBehindLocalAgent(c):
 		return "a client agent waits for a server that hangs"
-	case promise == "succeeds if it can" && w.failedRetries(c) >= 100:
+	case promise == "succeeds if it can" && c.kind == revocation && w.hasAny(c.began, c.ended, regionDown):
+		return "a write does not wait for the authoritative region"
+	case promise == "succeeds if it can" && c.hasOnlyMetDeadBackends() && w.hasSoundLeader(c.ended):
+		return "a load balancer sends all retries to a dead server"
+	case promise == "succeeds if it can" && w.lacksBudget(c):
 		return "100 retries have failed"
 	case (promise == "succeeds if it can" && c.hasTimedOut() || promise == "needs no leader") && w.isInSlowBurst(c):
 		return "a burst of slow requests waits for connections"
@@ -62,19 +67,54 @@ func (w *world) lacksLeader(c *call) bool {
 	return false
 }
 
-// failedRetries counts the retries that have failed during a call, among those that share its budget.
-func (w *world) failedRetries(c *call) (n int) {
+// lacksBudget reports whether an empty retry budget may have ended a call. That is no reason to give
+// up an attempt that the Client has ended by itself, or one that has failed for lack of a leader,
+// because a call that waits out an election always gets another one.
+func (w *world) lacksBudget(c *call) bool {
+	if len(c.requests) == 0 {
+		return false
+	}
+	last := c.requests[len(c.requests)-1]
+	return !last.wasAbandoned && w.hasSoundLeader(last.ended) && w.hasEmptyBudget(c, last.ended)
+}
+
+// hasEmptyBudget reports whether the budget of a call was empty at some time between since and the
+// end of the call. It holds 100 failed retries, and regains one each second.
+func (w *world) hasEmptyBudget(c *call, since time.Duration) bool {
+	var failures []time.Duration
 	for _, other := range w.calls {
-		if len(other.requests) < 2 || len(c.requests) == 0 || other.budget() != c.budget() {
+		if len(other.requests) < 2 || other.budget() != c.budget() {
 			continue
 		}
 		for _, r := range other.requests[1:] {
-			if r.failed && r.arrivals > 0 && c.began <= r.ended && r.ended <= c.ended {
-				n++
+			if r.failed && !r.wasAbandoned && r.arrivals > 0 && r.ended <= c.ended {
+				failures = append(failures, r.ended)
 			}
 		}
 	}
-	return n
+	slices.Sort(failures)
+	var fullAt time.Duration
+	for _, t := range failures {
+		fullAt = min(max(fullAt, t)+second, t+100*second)
+		if fullAt-max(t, since) > 98*second { // The Client counts in whole seconds.
+			return true
+		}
+	}
+	return false
+}
+
+// hasOnlyMetDeadBackends reports whether a load balancer has passed the last retries of a call to a
+// server that was down, while its other servers kept the Client's probes succeeding.
+func (c *call) hasOnlyMetDeadBackends() bool {
+	const retries = nomad.DefaultRetries
+	isOther := func(r *request) bool { return r.result != "502 Bad Gateway" }
+	return len(c.requests) > retries && !slices.ContainsFunc(c.requests[len(c.requests)-retries:], isOther)
+}
+
+// hasSoundLeader reports whether most servers name a leader that runs and can reach them.
+func (w *world) hasSoundLeader(t time.Duration) bool {
+	leader := w.leaderOf(0, t)
+	return leader != nobody && w.isSound(leader, t)
 }
 
 // isInSlowBurst reports whether more than 100 requests began together with a call's first one, and

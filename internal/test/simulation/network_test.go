@@ -32,6 +32,7 @@ func (w *world) dial(ctx context.Context, network, address string) (net.Conn, er
 	connected := w.now() + w.latency
 	w.await(ctx, w.latency, func(time.Duration) bool { return false })
 	w.await(ctx, horizon, func(t time.Duration) bool { return !w.has(h, t, unplug) && !w.has(nobody, t, blackout) })
+	w.awaitRoute(ctx, h)
 	if h == nobody || ctx.Err() != nil || w.has(h, w.now(), kill) {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: cmp.Or(ctx.Err(), error(syscall.ECONNREFUSED))}
 	}
@@ -150,6 +151,9 @@ func (w *world) serve(raw net.Conn, h, backend host) {
 		}
 		if !w.travel(h) || rep.status == 0 {
 			return
+		}
+		if rep.provesRefusal() {
+			rep.meta += refusalHeader + ": true\r\n"
 		}
 		head := fmt.Sprintf("HTTP/1.1 %d %s\r\n%s%s", rep.status, http.StatusText(rep.status),
 			cmp.Or(rep.header, "Vary: Accept-Encoding\r\n"), rep.meta)

@@ -23,6 +23,8 @@ var promises = []promise{
 	{name: "honest outcome", isStrict: true, eachCall: honestOutcome},
 	{name: "in order", eachCall: inOrder},
 	{name: "no wrong answer", isStrict: true, eachCall: noWrongAnswer},
+	{name: "stays at its agent", isStrict: true, eachCall: staysAtItsAgent},
+	{name: "knows a refusal", eachCall: knowsRefusal},
 	{name: "succeeds if it can", eachCall: succeedsIfItCan},
 	{name: "needs no leader", eachCall: needsNoLeader},
 	{name: "first write waits", eachCall: firstWriteWaits},
@@ -72,12 +74,32 @@ func noWrongAnswer(w *world, c *call) string {
 	mayBeDenied := w.isLockedOut(c) || w.hasAny(c.began, c.ended, coldStart) ||
 		w.setup == errorPages && w.pageStatus == 403
 	switch {
-	case c.err == nil && c.kind != serverOnly && c.answer != fmt.Sprint("job-", c.id):
+	case c.err == nil && !c.needsServer() && c.answer != fmt.Sprint("job-", c.id):
 		return fmt.Sprintf("it returned %q", c.answer)
 	case c.kind != readMissing && (errors.Is(c.err, nomad.ErrNotFound) || errors.Is(c.err, nomad.ErrUnsupported)):
 		return "it did not find what exists"
 	case errors.Is(c.err, nomad.ErrPermissionDenied) && !mayBeDenied:
 		return "it was denied, although its credentials are valid"
+	}
+	return ""
+}
+
+// staysAtItsAgent checks that a call about one server's settings goes only to the first address, and
+// if that is the local agent, to the first server after it.
+func staysAtItsAgent(w *world, c *call) string {
+	isElsewhere := func(r *request) bool {
+		return r.to != w.addresses[0] && (w.addresses[0] != localAgent || r.to != 0)
+	}
+	if c.kind == setting && slices.ContainsFunc(c.requests, isElsewhere) {
+		return "it went to another agent"
+	}
+	return ""
+}
+
+// knowsRefusal checks that the outcome of a plain write is known if none of its attempts had an effect.
+func knowsRefusal(_ *world, c *call) string {
+	if c.kind == write && !c.mayHaveBeenApplied() && !c.hasTimedOut() && errors.Is(c.err, nomad.ErrOutcomeUnknown) {
+		return "its outcome is unknown, although each attempt was refused or never sent"
 	}
 	return ""
 }
@@ -90,7 +112,8 @@ func (w *world) isLockedOut(c *call) bool {
 
 // succeedsIfItCan checks that a call which may be repeated succeeds if the cluster recovers within
 // 12 s, and then stays well for long enough before the deadline. Faults that fail a call while the
-// leader can be reached are an excuse, because they use up its retries.
+// leader can be reached are an excuse, because they use up its retries. A plain write may be repeated
+// as long as none of its attempts can have been applied.
 func succeedsIfItCan(w *world, c *call) string {
 	needed := 5*second + 20*w.latency + c.work
 	switch c.kind {
@@ -99,22 +122,30 @@ func succeedsIfItCan(w *world, c *call) string {
 	case dispatch:
 		needed += 5 * second
 	}
+	if c.isUnrepeatable() { // It cannot be sent elsewhere while an agent holds it.
+		needed += c.ended - c.began - c.waited()
+	}
 	switch {
-	case c.succeeded(), c.isUnrepeatable(), w.isLockedOut(c), w.setup == rateLimit:
+	case c.succeeded(), c.mayHaveBeenApplied(), w.isLockedOut(c), w.setup == rateLimit:
 		return ""
+	case c.kind == setting && !w.isHealthy():
+		return "" // It neither fails over nor waits for its agent.
 	case w.setup == errorPages && (w.pageStatus == 0 || w.pageStatus == 403):
 		return "" // Nothing tells such a page from a failure that lasts.
 	case w.hasAny(c.began-detection, c.ended, lose, overload, coldStart):
 		return ""
 	case c.kind == dispatch && w.hasAny(c.began, c.ended, freeze, unplug, partition):
 		return "" // It is not repeated until its first attempt has ended.
-	case w.addresses[0] == localAgent && c.kind != serverOnly &&
+	case w.addresses[0] == localAgent && !c.needsServer() &&
 		w.hasAny(c.began, c.began+c.work, freeze, unplug):
 		return "" // The local agent may have passed it on to a server that hangs.
 	}
 	patience := 12 * second
 	if c.failFast || !w.oneCall && !w.hasAnsweredBefore(c.began) || c.isRemote && !w.knowsOtherRegion(c) {
 		patience = 0 // An address or a region that has never responded may be mistyped.
+	}
+	if c.kind == nodeRead && !c.failFast {
+		patience = 5 * second // No probe shows when the node is back, so only the retries wait.
 	}
 	if w.setup == oneAddress && len(w.faults) == 1 && w.faults[0].kind == full && c.kind != renewal {
 		patience = 30 * second // Every request waits for a connection, except the renewal of a lock.
@@ -184,14 +215,15 @@ func (w *world) hang() (f fault, ok bool) {
 func leavesHungAgent(w *world, c *call) string {
 	f, ok := w.hang()
 	shortest := 150*ms + w.switchTime()
-	if !ok || c.ended > f.until || c.timeout < shortest {
+	if !ok || c.ended > f.until || c.timeout < shortest || c.kind == setting {
 		return ""
 	}
 	if w.leaderOf(0, f.from) == f.host && c.began < f.from+10*second {
 		return "" // No other agent is better off until there is a new leader.
 	}
 	hasCostCall := slices.ContainsFunc(w.calls, func(other call) bool {
-		return other.began >= f.from && other.ended <= c.began && other.hasTimedOut() && other.timeout >= shortest
+		isEarlier := other.began >= f.from && other.ended <= c.began
+		return isEarlier && other.kind != setting && other.hasTimedOut() && other.timeout >= shortest
 	})
 	wentElsewhere := slices.ContainsFunc(c.requests, func(r *request) bool { return r.to != f.host })
 	if hasCostCall && !wentElsewhere {
@@ -219,7 +251,7 @@ func sparesWrites(w *world, c *call) string {
 	sent := c.requests[0]
 	noticed := 400*ms + 2*w.switchTime()
 	wasNoticeable := slices.ContainsFunc(w.requests, func(r *request) bool {
-		isQuick := r.call != nil && !r.is(blocking) && !r.is(events)
+		isQuick := r.call != nil && !r.is(blocking) && !r.is(events) && !r.is(setting)
 		return isQuick && r.to == f.host && r.began >= f.from && r.began+noticed <= min(sent.began, r.ended)
 	})
 	if sent.to == f.host && sent.began < f.until && wasNoticeable {
@@ -228,13 +260,14 @@ func sparesWrites(w *world, c *call) string {
 	return ""
 }
 
-// streamsLast checks that a stream is not ended while nothing fails, and that it is ended within
-// 12 s if its agent hangs and there is another one.
+// streamsLast checks that a stream is not ended while nothing fails or the program's own network only
+// pauses, and that it is ended within 12 s if its agent hangs and there is another one.
 func streamsLast(w *world, c *call) string {
 	if c.kind != events || c.err != nil {
 		return ""
 	}
-	if c.hasBroken && w.isHealthy() && w.setup != expiringKey {
+	isPause := len(w.faults) == 1 && w.faults[0].kind == blackout && w.faults[0].until-w.faults[0].from < 4*second
+	if c.hasBroken && (w.isHealthy() || isPause && w.hasFailover()) && w.setup != expiringKey {
 		return fmt.Sprintf("the stream ended at %v", c.closed)
 	}
 	f, ok := w.hang()
@@ -263,7 +296,7 @@ func (w *world) canServe(c *call, t time.Duration) bool {
 	if leader == nobody {
 		leader = w.leaderOf(1, t)
 	}
-	if w.has(nobody, t, blackout) || c.isRemote && w.has(nobody, t, regionDown) {
+	if w.has(nobody, t, blackout, nodeAway) || (c.isRemote || c.kind == revocation) && w.has(nobody, t, regionDown) {
 		return false
 	}
 	isGood := func(h host) bool {
@@ -281,7 +314,7 @@ func (w *world) canServe(c *call, t time.Duration) bool {
 		backends := []host{0, 1}
 		if h != localAgent {
 			backends = w.backends(t)
-		} else if c.kind == serverOnly && w.setup != discovery {
+		} else if c.needsServer() && w.setup != discovery {
 			return false
 		}
 		return w.isSound(h, t) && !w.hasAny(t, t, freeze, unplug, partition, full, stopping) && len(backends) > 0 &&
@@ -350,7 +383,7 @@ func (w *world) isHealthyHere() bool {
 // may first make sure who is behind its addresses if it has not heard from the cluster for 10 s, or
 // if a call has just timed out.
 func noDelayWhenHealthy(w *world, c *call) string {
-	isRedirected := c.kind == serverOnly && w.addresses[0] == localAgent ||
+	isRedirected := c.needsServer() && w.addresses[0] == localAgent ||
 		c.kind == readMissing && w.setup == errorPages
 	isForOtherRegion := c.isRemote || c.kind == revocation
 	isUnaffected := w.isHealthy() || !isForOtherRegion && w.isHealthyHere()
@@ -366,7 +399,7 @@ func noDelayWhenHealthy(w *world, c *call) string {
 	}
 	if !w.oneCall && slices.ContainsFunc(w.requests, func(r *request) bool {
 		isRecent := r.ended < c.began && r.began > c.began-10*second
-		return r.call != nil && !r.failed && r.to == w.addresses[0] && isRecent
+		return r.call != nil && !r.is(setting) && !r.failed && r.to == w.addresses[0] && isRecent
 	}) && !w.followsTimeout(c, allowed) {
 		allowed = 0
 	}
@@ -428,7 +461,7 @@ func fewProbesWhenHealthy(w *world) string {
 			clients++
 			slowUntil = 0
 		}
-		if c.kind == serverOnly && w.addresses[0] == localAgent {
+		if c.needsServer() && w.addresses[0] == localAgent {
 			redirected++
 		}
 		if c.hasTimedOut() {
@@ -450,11 +483,16 @@ func fewProbesWhenHealthy(w *world) string {
 
 // boundedLoad checks that the calls with one token, region and resource get one retry each, besides
 // the 100 retries and one more per second that the manual allows. Probes are limited to 15 a second.
+//
+// Two attempts that have not failed are free, as in the manual. One is an attempt that the Client has
+// ended by itself, once for each switch and each election. The other is the success of a call whose
+// one retry has failed after an election.
 func boundedLoad(w *world) string {
 	if w.oneCall {
 		return ""
 	}
 	seconds := int(w.end()/second) + 1
+	changes := w.moves + w.elections()
 	calls, requests, budgets := map[string]int{}, map[string]int{}, map[string]int{}
 	for _, c := range w.calls {
 		if len(c.requests) == 0 {
@@ -466,8 +504,16 @@ func boundedLoad(w *world) string {
 		if w.isLockedOut(&c) && !w.isHealthy() {
 			budgets[group] = 2 // Denials and temporary failures are counted separately.
 		}
+		abandoned := 0
 		for _, r := range c.requests {
 			requests[group] += r.arrivals
+			if r.wasAbandoned {
+				abandoned += r.arrivals
+			}
+		}
+		requests[group] -= min(abandoned, changes)
+		if c.err == nil && len(c.requests) > 2 && w.lacksLeader(&c) {
+			requests[group]--
 		}
 	}
 	for group, n := range calls {

@@ -31,11 +31,19 @@ func (w *world) proxy(h host, r *request) reply {
 		rep = page(502)
 	}
 	if w.setup == errorPages && rep.status >= 500 {
-		rep = page(cmp.Or(w.pageStatus, rep.status))
+		rep = w.errorPage(rep.status)
 	} else if w.setup == errorPages && rep.status >= 400 {
 		rep = page(rep.status)
 	}
 	return w.mayLose(h, r, rep)
+}
+
+// errorPage returns the proxy's page for a status of 500 or above.
+func (w *world) errorPage(status int) reply {
+	if w.setup == errorPages {
+		status = cmp.Or(w.pageStatus, status)
+	}
+	return page(status)
 }
 
 // admit reports whether the proxy's limit of 20 requests a second allows another one.

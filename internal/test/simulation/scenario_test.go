@@ -83,6 +83,7 @@ const (
 
 	stopping   faultKind = "stopping"   // The local agent is being stopped, and sends empty responses.
 	regionDown faultKind = "regionDown" // All servers of the other region are down.
+	nodeAway   faultKind = "nodeAway"   // A node has yet to reconnect, because its server has died.
 )
 
 // A fault lasts from one time until another. Times count from the beginning of the run.
@@ -120,6 +121,9 @@ type scenario struct {
 	overloadDelay time.Duration
 	overloadsAll  bool   // An overloaded leader fails probes too.
 	leaders       []host // the leader that most servers name, at each tick
+
+	// replacesResponses makes a proxy send an error page in place of each response that it loses.
+	replacesResponses bool
 }
 
 func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
@@ -186,7 +190,7 @@ func (s *scenario) drawFaults(r *rand.Rand, servers []host) {
 		kinds = append(kinds, regionDown, regionDown, regionDown, regionDown)
 	}
 	count := oneOf(r, 0, 1, 1, 2, 4)
-	if s.drawStory(r) {
+	if s.drawStory(r, leader) {
 		count = 0
 	}
 	for range count {
@@ -272,6 +276,16 @@ func (s *scenario) leaderOf(h host, t time.Duration) host {
 		return nobody
 	}
 	return s.leaders[min(max(0, int(t/tick)-int(h)), len(s.leaders)-1)]
+}
+
+// elections returns how often a leader is elected in the scenario.
+func (s *scenario) elections() (n int) {
+	for i, leader := range s.leaders[1:] {
+		if leader != nobody && leader != s.leaders[i] {
+			n++
+		}
+	}
+	return n
 }
 
 // backends returns the servers that a proxy takes for healthy.

@@ -25,6 +25,7 @@ const sampleSize = 150
 // what a seed draws.
 var formerFailures = []int{
 	371, 420, 472, 497, 610, 769, 927, 960, 11013, 31094, 32983, 40052, 42196, 43627, 53458, 72995, 73127,
+	3000033, 3000252, 3000275, 3000369, 3001391, 3104276,
 }
 
 // seeds returns the seeds that the flags ask for.

@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"sync"
 	"testing/synctest"
@@ -31,6 +32,8 @@ const (
 	events      callKind = "event stream"
 	blocking    callKind = "blocking query"
 	serverOnly  callKind = "server-only read"
+	setting     callKind = "read of one server's settings"
+	nodeRead    callKind = "read of an allocation"
 	write       callKind = "write"
 	idempotent  callKind = "idempotent write"
 	dispatch    callKind = "dispatch with a token"
@@ -75,6 +78,15 @@ func (c *call) isWrite() bool {
 // isUnrepeatable reports whether the call is a write that must not be sent again once it may have arrived.
 func (c *call) isUnrepeatable() bool {
 	return c.kind == write || c.kind == lock || c.kind == signal || c.kind == revocation
+}
+
+// needsServer reports whether a client agent turns the call away.
+func (c *call) needsServer() bool { return c.kind == serverOnly || c.kind == setting }
+
+// mayHaveBeenApplied reports whether the call is a write that must not be repeated, and one of its
+// attempts has left it open whether it was applied.
+func (c *call) mayHaveBeenApplied() bool {
+	return c.isUnrepeatable() && slices.ContainsFunc(c.requests, func(r *request) bool { return !r.hadNoEffect })
 }
 
 // document returns what a healthy cluster responds to the call.
@@ -130,6 +142,9 @@ func (s *scenario) drawCalls(r *rand.Rand) {
 		mayBeRemote := c.kind != serverOnly && c.kind != events && c.kind != staleRead
 		c.isRemote = s.hasOtherRegion && mayBeRemote && r.IntN(3) == 0
 		c.failFast = c.failFast || c.kind == renewal
+		if c.kind == serverOnly && id%2 == 1 {
+			c.kind = setting
+		}
 		if c.kind == blocking {
 			c.work = between(r, 0, blockingWait)
 		} else if r.Float64() < slowShare {
@@ -246,6 +261,8 @@ func (w *world) makeCall(c *call, clients []*nomad.Client) {
 		req.Query.Set("stale", "true")
 	case events:
 		req.Path = "/v1/event/stream"
+	case nodeRead:
+		req.Path = "/v1/client/allocation/1/stats"
 	case signal:
 		req.Path = "/v1/client/allocation/1/signal"
 	case revocation:
@@ -271,6 +288,8 @@ func (w *world) makeCall(c *call, clients []*nomad.Client) {
 		stream, c.err = openAsOfficial(ctx, client, req, &job)
 		c.err = nomad.Classify(c.err)
 	case c.kind == serverOnly:
+		_, c.err = client.Agent.ListKeys(ctx)
+	case c.kind == setting:
 		_, c.err = client.Agent.Schedulers(ctx)
 	case c.official:
 		c.err = nomad.Classify(callAsOfficial(ctx, client, req, &job))
@@ -377,9 +396,14 @@ func (w recorder) RoundTrip(req *http.Request) (*http.Response, error) {
 	r.ended = w.now()
 	r.failed = err != nil || res.StatusCode != http.StatusOK
 	if err != nil {
-		r.result, r.isFromNomad = err.Error(), errors.Is(err, agentconn.ErrFull)
+		r.result = err.Error()
+		r.isFromNomad = errors.Is(err, agentconn.ErrFull)
+		r.hadNoEffect = agentconn.IsUnsent(err)
+		r.wasAbandoned = req.Context().Err() == context.Canceled
 	} else {
-		r.result, r.isFromNomad = res.Status, res.Header.Get("Vary") != ""
+		r.result = res.Status
+		r.isFromNomad = res.Header.Get("Vary") != ""
+		r.hadNoEffect = res.Header.Get(refusalHeader) != "" && !r.is(signal)
 	}
 	return res, err
 }

@@ -43,6 +43,12 @@ type request struct {
 	arrivals     int
 	http         *http.Request
 
+	// hadNoEffect says that the Client has proof that the request was not carried out.
+	hadNoEffect bool
+
+	// wasAbandoned says that the Client has ended the request by itself, for a better way.
+	wasAbandoned bool
+
 	// These random numbers make what the world does independent of the order of goroutines.
 	luck   float64
 	choice int
@@ -64,6 +70,18 @@ type reply struct {
 }
 
 func failure(text string) reply { return reply{status: 500, body: text} }
+
+// refusalHeader tells the recorder that a response proves a refusal. The Client does not know this
+// header, and has to recognize the refusal by its status and message.
+const refusalHeader = "X-Simulated-Refusal"
+
+// provesRefusal reports whether a reply is one that is only sent for requests that had no effect.
+func (rep reply) provesRefusal() bool {
+	message := strings.ReplaceAll(rep.body, "rpc error: ", "")
+	isNotPassedOn := message == "No cluster leader" || message == "No path to region" ||
+		strings.HasPrefix(message, "failed to get conn: ")
+	return !rep.isCut && (isNotPassedOn || message == "404 page not found\n")
+}
 
 func page(status int) reply {
 	body := "<html>" + http.StatusText(status) + "</html>"
@@ -127,8 +145,16 @@ func (w *world) work(h host, d time.Duration) bool {
 
 // travel waits for a packet between the program and a host. It returns false if the host is killed.
 func (w *world) travel(h host) bool {
-	w.await(context.Background(), horizon, func(t time.Duration) bool { return !w.has(nobody, t, blackout) })
+	w.awaitRoute(context.Background(), h)
 	return w.work(h, w.latency/2)
+}
+
+// awaitRoute waits for the end of a blackout. The route to the first address comes back a little
+// after the others.
+func (w *world) awaitRoute(ctx context.Context, h host) {
+	w.await(ctx, horizon, func(t time.Duration) bool {
+		return !w.has(nobody, t, blackout) && (h != w.addresses[0] || !w.has(nobody, t-2*tick, blackout))
+	})
 }
 
 func hostAt(address string) host {
@@ -146,6 +172,9 @@ func (w *world) mayLose(h host, r *request, rep reply) reply {
 	if r.is(signal) && rep.status == 200 && h < firstProxy {
 		// The agent has lost the node's response, has tried again by itself, and reports only that.
 		return choose(r.choice, failure(connectionRefused), reply{status: 404, body: "No path to node"})
+	}
+	if h >= firstProxy && w.replacesResponses {
+		return w.errorPage(choose(r.choice/7, 502, 503, 504))
 	}
 	rep.isCut = true
 	return choose(r.choice, rep, reply{})
