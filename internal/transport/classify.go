@@ -29,9 +29,6 @@ var (
 	// noLeaderYet has what servers say while the leader is replaced.
 	noLeaderYet = regexp.MustCompile(`not ready to serve consistent reads|not the leader|leadership (lost|transfer)|raft is already shutdown|timed out enqueuing operation|^no servers$`)
 
-	// conflict has what servers say when a job has another index or version than the request enforces.
-	conflict = regexp.MustCompile(`^(rpc error: )*(enforcing job modify index|current job has version \d+; enforcing version)`)
-
 	// requiresTLS has what servers respond to a request without TLS: Go, nginx and Apache.
 	requiresTLS = regexp.MustCompile(`http request to an https server|http request was sent to https port|speaking plain http to an ssl`)
 )
@@ -48,6 +45,19 @@ const (
 	jobIsInvalid       = "the job is invalid, and nothing was written"
 	outcomeUnknown     = "it is unknown whether the agent has acted on the request"
 )
+
+// cutNote splits the body that another client has got into Nomad's message and the note, if any.
+func cutNote(body string) (message, note string) {
+	for _, note := range []string{
+		regionIsDown, regionIsMissing, serverHasFailed, serverMayBeDown,
+		messageIsCut, identityHasExpired, tokenMayBeInvalid, jobIsInvalid,
+	} {
+		if message, ok := strings.CutSuffix(body, ": "+note); ok {
+			return message, note
+		}
+	}
+	return body, ""
+}
 
 // taskAPIFailure is what the task API says whenever it cannot check a token with the leader, in lower case.
 const taskAPIFailure = "server error authenticating request"
@@ -83,7 +93,7 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 	switch {
 	case res.StatusCode == http.StatusNotFound && r.isFromProxy(res.Header) && !r.isUnmarkedRefusal(e.Message):
 		e.Kinds, e.Hint, e.isFromProxy = []error{ErrUnavailable}, "this response is not from Nomad: a proxy has no route to it", true
-	case res.StatusCode == http.StatusInternalServerError && r.route.hasJob && isInvalidJob(start):
+	case res.StatusCode == http.StatusInternalServerError && r.route.hasJob && !r.isMultiregion && isInvalidJob(start):
 		e.addNote(jobIsInvalid)
 	case strings.EqualFold(e.Message, taskAPIFailure):
 		expires, isIdentity := expiry(cmp.Or(r.renewedToken, r.ownToken, r.token))
@@ -202,7 +212,7 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		return means("a region that the request needs does not exist, or all its servers are down", ErrUnavailable)
 	case has("no path to node"): // while it restarts, or when it is down
 		return means("the servers have no connection to the node", ErrUnavailable)
-	case has("enterprise only"):
+	case strings.HasSuffix(strings.TrimSuffix(text, " endpoint"), "enterprise only"):
 		return means("", ErrUnsupported)
 	case status == http.StatusNotFound && text == "" && ep.Since != "":
 		return means(ep.Name+" requires Nomad "+ep.Since+" or later", ErrUnsupported)

@@ -76,7 +76,7 @@ func (e *StatusError) Error() string {
 	if e.Hint != "" {
 		b.WriteString(": " + e.Hint)
 	}
-	if e.Is(ErrOutcomeUnknown) && (e.Is(ErrUnavailable) || e.Is(ErrConflict)) { // The message alone would invite people to try again.
+	if e.Is(ErrOutcomeUnknown) && len(e.Kinds) > 1 { // The message alone would read like a refusal.
 		b.WriteString(": " + outcomeUnknown)
 	}
 	return b.String()

@@ -11,21 +11,36 @@ import (
 // readJob finds out which namespace and region a request with a job is for: those of the job, or else the Client's. Agents look at the query first, and
 // would take the Client's for those of the request.
 func (r *request) readJob(ctx context.Context) error {
-	if r.namespace+r.region == "" || !r.route.hasJob {
+	if !r.route.hasJob {
 		return nil
 	}
+	isOneShot := r.body.upload != nil
 	var sent struct {
-		Job struct{ Namespace, Region string }
+		Job struct {
+			Namespace, Region string
+			Multiregion       *struct{}
+		}
 	}
 	if err := r.decodeBody(ctx, &sent); err != nil {
 		return err
 	}
-	// The official client's Job.Canonicalize fills in these two names, so they do not count.
+	r.isMultiregion = r.isWrite && sent.Job.Multiregion != nil
+
+	// The official client's Job.Canonicalize fills in "default" and "global", so they do not count.
+	if sent.Job.Region != "global" {
+		r.jobRegion = sent.Job.Region
+	}
+	if r.namespace+r.region == "" {
+		// The request is sent as it was made, so the body of an io.Reader is still sent only once.
+		if isOneShot {
+			body, _ := r.body.open()
+			r.body = requestBody{upload: &upload{body: body}, length: r.original.ContentLength}
+		}
+		return nil
+	}
+	r.region = cmp.Or(r.jobRegion, r.region)
 	if sent.Job.Namespace != "default" {
 		r.namespace = cmp.Or(sent.Job.Namespace, r.namespace)
-	}
-	if sent.Job.Region != "global" {
-		r.region = cmp.Or(sent.Job.Region, r.region)
 	}
 	return nil
 }

@@ -20,7 +20,8 @@ func (t *Transport) explainMissing(a *attempt, err error) error {
 	if !ok || a.agent == nil {
 		return err
 	}
-	ctx, region := r.original.Context(), r.targetRegion()
+	ctx := r.original.Context()
+	region := cmp.Or(r.targetRegion(), r.jobRegion)
 	explained := *response
 	server := unknownServer.FindStringSubmatch(response.Message)
 	switch {
@@ -36,9 +37,9 @@ func (t *Transport) explainMissing(a *attempt, err error) error {
 		// Such a request involves no other region, so this is a client agent whose configuration
 		// names a region that its servers do not know.
 		explained.addNote(regionIsMissing)
-	case region == "":
-		// The missing region is the authoritative one, or the one that a job names.
-	case t.monitor.regionExists(ctx, r):
+	case region == "", r.isMultiregion:
+		// The missing region is the authoritative one, or any of those that the job names.
+	case t.monitor.regionExists(ctx, r, region):
 		explained.addNote(regionIsDown)
 	case t.monitor.gossip(ctx, r).isComplete:
 		explained.addNote(regionIsMissing)
@@ -128,10 +129,9 @@ func (m *monitor) probeMembers(p *membersProbe, r *request) {
 	})
 }
 
-// regionExists reports whether the region of a request is known to exist, because it has responded
+// regionExists reports whether a region is known to exist, because it has responded
 // before or has servers in the list of members. Requests call it.
-func (m *monitor) regionExists(ctx context.Context, r *request) bool {
-	name := r.targetRegion()
+func (m *monitor) regionExists(ctx context.Context, r *request, name string) bool {
 	note := func(isListed bool) bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()

@@ -1,10 +1,10 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,31 +22,26 @@ func isUnsent(err error) bool {
 // write may be sent again and whether its error is an ErrOutcomeUnknown.
 //
 // It does not look into wrapped errors. The cause of a cancelled context is one of them, and is often the error of another request.
-func hasNotActed(err error) bool {
+func (r *request) hasNotActed(err error) bool {
 	switch err := err.(type) {
 	case failure:
 		return err.unsent
 	case *StatusError:
-		return isRefusal(err)
+		return isRefusal(err) && !r.mayFailAfterWriting(err)
 	}
 	return false
 }
 
-// hasNotActed is like the function of that name, but also considers the route of the request.
-func (r *request) hasNotActed(err error) bool {
-	if r.route.agentsResend && isResponse(err) && errors.Is(err, ErrUnavailable) {
-		return false
+// mayFailAfterWriting reports whether this request can get a response that looks like a refusal
+// although it has been carried out.
+func (r *request) mayFailAfterWriting(response *StatusError) bool {
+	if r.isMultiregion {
+		// Nomad goes on to the other regions after it has stored such a job, and any of their errors
+		// can come back. Agents derive the status 403 from the text of an error.
+		return response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusInternalServerError
 	}
-	return hasNotActed(err)
+	return r.route.agentsResend && response.Is(ErrUnavailable)
 }
-
-// refusals are the meanings of responses to requests that an agent has not carried out. Nomad reports many of them with the status 500.
-var refusals = []error{ErrPermissionDenied, ErrInvalidArgument, ErrNotFound, ErrConflict, ErrUnsupported, ErrServerOnly, ErrClientOnly}
-
-// notPassedOn has what agents say of a request that did not reach the leader. After other words, the same text can be about a later step of the request.
-var notPassedOn = regexp.MustCompile(
-	`^(rpc error: |RPC Error:: 500,)*(No cluster leader|no leader|failed to (get conn|start stream)|Not ready to serve consistent reads|No path to region|[Nn]o servers$|` +
-		`Server error authenticating request)`)
 
 // notForwarded are the statuses with which a proxy refuses a request instead of forwarding it. Any
 // other response of a proxy proves nothing, because it can stand for a failure after the request was
@@ -61,12 +56,13 @@ const noRoute = "404 page not found"
 
 // isRefusal reports whether a response says that the request was not carried out.
 func isRefusal(response *StatusError) bool {
+	body := *cmp.Or(response.Body, &response.Message) // Message may be shortened or redacted.
 	switch status := response.StatusCode; {
 	case response.note == messageIsCut:
 		return false
 	case status == http.StatusTooManyRequests:
 		// With TLS, an agent can run the request on a connection that it refuses. A proxy can use TLS even if the Client does not.
-		return response.Body == nil || !agentconn.IsRefusal([]byte(*response.Body))
+		return !agentconn.IsRefusal([]byte(body))
 	case response.isFromProxy, strings.HasPrefix(response.Message, "<"):
 		return slices.Contains(notForwarded, status) || response.Message == noRoute
 	case status == http.StatusRequestTimeout: // some proxies say so when the agent is slow
@@ -74,7 +70,7 @@ func isRefusal(response *StatusError) bool {
 	case status < http.StatusInternalServerError:
 		return true
 	}
-	return slices.ContainsFunc(refusals, response.Is) || notPassedOn.MatchString(response.Message)
+	return response.note == jobIsInvalid || isRefusalMessage(body)
 }
 
 // withOutcome adds to an error whether its request is a write that may have taken effect. Every error passes through here on its way to the program.
@@ -177,7 +173,8 @@ func Classify(err error) error {
 	if doc, _ := documentOf(text); doc.Healthy != nil { // of Autopilot, whose status 429 is no limit on requests
 		kinds = []error{ErrUnhealthy}
 	}
-	if isUnknown || !hasNotActed(&StatusError{StatusCode: status.StatusCode(), Message: text, Body: &text, Kinds: kinds}) {
+	message, note := cutNote(text)
+	if isUnknown || !isRefusal(&StatusError{StatusCode: status.StatusCode(), Message: message, note: note}) {
 		kinds = append(kinds, ErrOutcomeUnknown)
 	}
 	return &classifiedError{err, kinds}

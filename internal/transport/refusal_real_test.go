@@ -82,6 +82,7 @@ func TestRefusalsOfRealServers(t *testing.T) {
 		{"no groups", "/v1/jobs", jobWith("new", object{"TaskGroups": nil}), invalid},
 		{"two mistakes", "/v1/job/new", jobWith("new", object{"TaskGroups": nil, "Type": "odd"}), invalid},
 		{"missing namespace", "/v1/jobs", jobWith("new", object{"Namespace": "none"}), missing},
+		{"missing region", "/v1/jobs", jobWith("new", object{"Region": "erope"}), missing},
 		{"missing node pool", "/v1/jobs", jobWith("new", object{"NodePool": "none"}), missing},
 		{"another type", "/v1/jobs", jobWith("plain", object{"Type": "service"}), invalid},
 		{"becomes periodic", "/v1/jobs", jobWith("plain", periodic), invalid},
@@ -107,6 +108,13 @@ func TestRefusalsOfRealServers(t *testing.T) {
 		{"missing deployment", "/v1/deployment/fail/" + unknownID, object{}, missing},
 		{"missing node", "/v1/node/" + unknownID + "/drain", object{"NodeID": unknownID}, missing},
 		{"invalid namespace", "/v1/namespace", object{"Name": "a b"}, invalid},
+	}
+	// Nomad stores this job, and fails afterwards with a message that quotes the schedule.
+	quoting := object{"Periodic": object{"Enabled": true, "SpecType": "cron", "Specs": []string{"enterprise only"}}}
+	before := lastIndex()
+	if err := write(atLeader, "/v1/jobs", jobWith("quoting", quoting)); err != nil && lastIndex() != before {
+		t.Log(err)
+		assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
 	}
 	for _, server := range cluster.Servers() { // A follower adds "rpc error" to the leader's message.
 		client, err := server.Client()

@@ -65,6 +65,17 @@ func TestRefusals(t *testing.T) {
 		{dispatch, 500, "unknown node pool scheduler", []error{unknown}},
 		{dispatch, 500, noConn, []error{unavailable}},
 		{"/v1/acl/token/1", 500, "No path to region", []error{unavailable}},
+		{"/v1/jobs", 500, "1 error occurred:\n\t* failed to lookup Vault token: Vault is sealed", []error{unknown}},
+		{dispatch, 500, "No cluster leader was found for the next step", []error{unavailable, unknown}},
+		{dispatch, 500, "RPC Error:: 404,Unknown job", []error{missing}},
+		{dispatch, 500, "RPC Error:: 500,node lookup failed: index error: UUID must be 36 characters", []error{invalid}},
+		{dispatch, 408, "", []error{unavailable, unknown}},
+		{dispatch, 499, "", nil},
+		{dispatch, 400, "<html>Bad Request</html>", []error{invalid}},
+		{dispatch, 403, "<html>Forbidden</html>", []error{unknown}},
+		{dispatch, 502, "<html>Bad Gateway</html>", []error{unavailable, unknown}},
+		{dispatch, 503, "<html>Service Unavailable</html>", []error{unavailable, unknown}},
+		{dispatch, 504, "<html>Gateway Timeout</html>", []error{unavailable, unknown}},
 
 		{signal, 404, "rpc error: No path to node", []error{unavailable, unknown}},
 		{signal, 500, noConn, []error{unavailable, unknown}},
@@ -89,6 +100,81 @@ func TestRefusals(t *testing.T) {
 			assert.ErrorContains(t, errs[1], strings.TrimSpace(row.message), "the other client gets the whole message")
 			if errors.Is(errs[0], unknown) {
 				assert.Equal(t, 1, requests, row.message)
+			}
+		})
+	}
+}
+
+// Nomad stores a periodic job before it parses its schedule again, and quotes that in the error.
+func TestQuotedTextProvesNothing(t *testing.T) {
+	for _, text := range []string{
+		"enterprise only", "server only endpoint", "acl token not found", "invalid workload identity",
+		"index error: ", "illegal base64", "No cluster leader", "failed to get conn: ", "job not found",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			message := "rpc error: failed adding job to periodic dispatcher: failed parsing cron expression: " +
+				text + ": missing field(s)"
+			errs, requests := failBothWays(t, "/v1/jobs", 500, message)
+			for _, err := range errs {
+				assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown, text)
+				assert.NotErrorIs(t, err, nomad.ErrUnsupported, text)
+			}
+			assert.Equal(t, 1, requests, text)
+		})
+	}
+}
+
+// registerBothWays lets an agent fail the registration of a job. It returns the errors of Client.Do
+// and of another client, and how many requests the agent got for each of them.
+func registerBothWays(t *testing.T, job string, status int, message string) (errs []error, requests int) {
+	agent := nomadtest.New(t).Agent("server-1")
+	agent.Inject(nomadtest.Status(status, message), nomadtest.On("/v1/jobs"))
+	client, body := agent.Client(), `{"Job":`+job+`}`
+	_, own := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs", Body: []byte(body)}, nil)
+	res, err := client.HTTPClient().Post(client.Address()+"/v1/jobs", "application/json", strings.NewReader(body))
+	require.NoError(t, err)
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	require.NoError(t, err)
+	for _, r := range agent.Requests() {
+		if r.Path == "/v1/jobs" {
+			assert.Empty(t, r.Query, "the Client has no defaults for the query")
+			requests++
+		}
+	}
+	return []error{own, nomad.Classify(statusError{res.StatusCode, string(text)})}, requests / 2
+}
+
+func TestMultiregionJobMayBeStored(t *testing.T) {
+	for message, status := range map[string]int{
+		"1 error occurred:\n\t* No path to region\n\n": 500,
+		"No path to region":                            500,
+		"rpc error: No cluster leader":                 500,
+		"job not found":                                500,
+		"Permission denied":                            403,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			errs, requests := registerBothWays(t, `{"Region":"west","Multiregion":{"Regions":[{"Name":"east"}]}}`, status, message)
+			for _, err := range errs {
+				assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown, message)
+				assert.NotErrorIs(t, err, nomad.ErrInvalidArgument, message)
+			}
+			assert.Equal(t, 1, requests, message)
+		})
+	}
+}
+
+func TestRegionOfJob(t *testing.T) {
+	for job, want := range map[string]error{
+		`{"Region":"erope","Multiregion":null}`: nomad.ErrNotFound,
+		`{"Region":"global"}`:                   nomad.ErrUnavailable,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			errs, _ := registerBothWays(t, job, 500, "No path to region")
+			for _, err := range errs {
+				assert.ErrorIs(t, err, want, job)
+				assert.Equal(t, want == nomad.ErrUnavailable, errors.Is(err, nomad.ErrUnavailable), job)
+				assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown, job)
 			}
 		})
 	}
@@ -147,13 +233,18 @@ func TestNotFoundOfWriteWithoutMark(t *testing.T) {
 }
 
 func TestReadOutlastsRestartOfNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const path = "/v1/client/allocation/1/stats"
-		agent := nomadtest.New(t).Agent("server-1")
-		agent.Inject(nomadtest.Status(404, "No path to node"), nomadtest.On(path), nomadtest.For(4*time.Second))
-		agent.Inject(nomadtest.Status(200, `{"Timestamp":1}`), nomadtest.On(path))
-		began := time.Now()
-		assert.NoError(t, getPath(t.Context(), agent.Client(), path))
-		assert.GreaterOrEqual(t, time.Since(began), 4*time.Second)
-	})
+	for message, status := range map[string]int{
+		"No path to node": 404,
+		"rpc error: failed to get conn: dial tcp 192.0.2.3:4647: connect: connection refused": 500,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			const path = "/v1/client/allocation/1/stats"
+			agent := nomadtest.New(t).Agent("server-1")
+			agent.Inject(nomadtest.Status(status, message), nomadtest.On(path), nomadtest.For(4*time.Second))
+			agent.Inject(nomadtest.Status(200, `{"Timestamp":1}`), nomadtest.On(path))
+			began := time.Now()
+			assert.NoError(t, getPath(t.Context(), agent.Client(), path))
+			assert.GreaterOrEqual(t, time.Since(began), 4*time.Second)
+		})
+	}
 }

@@ -35,6 +35,10 @@ type request struct {
 	began     time.Time
 	deadline  time.Time // when there is no time left to send it again
 
+	// These two describe the job in the body, if there is one.
+	jobRegion     string // empty if the job names none
+	isMultiregion bool   // the request registers the job in several regions
+
 	// isAboutOneAgent says that the Transport, and not the URL, has pinned the request.
 	isAboutOneAgent bool
 

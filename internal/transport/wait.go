@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"net/http"
 	"strings"
 	"time"
 
@@ -65,7 +66,7 @@ func (s *retrier) pause() (time.Duration, bool) {
 			return pause, response.retryAfter <= pause
 		}
 		pause = max(pause, response.retryAfter)
-		if strings.Contains(response.Message, "No path to node") { // No probe shows when the node is back.
+		if r.hasMissedNode(response) { // No probe shows when the node is back.
 			pause = max(pause, maxBackoff-failed.took)
 		}
 	}
@@ -73,6 +74,14 @@ func (s *retrier) pause() (time.Duration, bool) {
 		pause = max(pause, leaderWait) // The attempt before has ended by then.
 	}
 	return pause, true
+}
+
+// hasMissedNode reports whether a temporary failure means that the servers cannot reach the node that
+// a request is for. After its server has died, a node takes some seconds to connect to another one.
+func (r *request) hasMissedNode(response *StatusError) bool {
+	isForNode := strings.HasPrefix(r.path, nodePrefix) || r.query.Has("node_id")
+	return isForNode && response.StatusCode == http.StatusInternalServerError ||
+		strings.Contains(response.Message, "No path to node")
 }
 
 // hasWaited reports whether the agent or the connection pool has already waited for the end of a failure.
