@@ -107,6 +107,9 @@ func (b *budgets) add(key budgetKey) {
 // canAffordFailover reports whether the budget allows an attempt at another agent. A request that can
 // wait for a retry instead does without the attempt while the budget is reserved.
 func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
+	if isUnsent(err) || wasAbandoned(err) {
+		return true
+	}
 	if !errors.Is(err, ErrUnavailable) || !s.waitsForCluster() {
 		return s.awaitBudget(ctx)
 	}
@@ -121,6 +124,9 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 // canAffordRetry reports whether the budget allows a retry. A request that has outlasted an outage
 // gets one in any case, because the beginning of the outage may have used up the budget.
 func (s *retrier) canAffordRetry(ctx context.Context) bool {
+	if wasAbandoned(s.outcome.err) {
+		return true
+	}
 	if !s.hadFreeRetry && s.monitor.hasRecovered(s.request) {
 		s.hadFreeRetry = true
 		s.retries-- // It may need one more, because a load balancer can take longer to recover.
@@ -129,17 +135,24 @@ func (s *retrier) canAffordRetry(ctx context.Context) bool {
 	return s.awaitBudget(ctx)
 }
 
-// awaitBudget reports whether the budget allows another attempt. While the budget is reserved, it
-// waits for the outcome of the other requests, but no longer than budgetWait in the whole call.
+// awaitBudget reports whether the budget allows another attempt. While other retries have reserved the
+// budget, it waits for their outcome.
+//
+// After budgetWait, the call goes ahead if few retries have failed. Otherwise it gives up, unless it
+// may wait for the cluster and nobody has asked it to send fewer requests.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
+	isPatient := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
 	for ctx.Err() == nil {
 		var isEmpty bool
 		s.release, isEmpty = s.budgets.reserve(s.request, time.Second)
-		if s.release != nil || isEmpty {
+		switch {
+		case s.release != nil, isEmpty:
 			return !isEmpty
-		}
-		if s.waitedForBudget >= budgetWait {
-			return s.budgets.isMostlyLeft(s.request)
+		case s.waitedForBudget < budgetWait:
+		case s.budgets.isMostlyLeft(s.request):
+			return true
+		case !isPatient:
+			return false
 		}
 		pause := firstBackoff/2 + rand.N(firstBackoff)
 		s.waitedForBudget += pause

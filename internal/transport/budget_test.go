@@ -212,3 +212,47 @@ func TestBlockingQueriesLeaveFailover(t *testing.T) {
 		watchers.Wait()
 	})
 }
+
+// The Client ends blocking queries that wait at an agent which it has left. It must send all of them
+// again, even if an earlier failure has used up the budget.
+func TestAbandonedAttemptsNeedNoBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t)
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		var hangs atomic.Bool
+		for i, agent := range cluster.Agents() {
+			agent.Inject(nomadtest.Status(500, "rpc error: EOF"), nomadtest.On("/v1/job/broken"))
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
+				switch {
+				case i == 0 && (hangs.Load() || r.URL.Path == "/v1/job/web"):
+					<-r.Context().Done()
+				case r.URL.Path == "/v1/job/web":
+					registersJob(w, r, respond)
+				default:
+					respond(w, r)
+				}
+			})
+		}
+
+		const queries = 10
+		var ended, failed atomic.Int32
+		for range queries {
+			go func() {
+				query := url.Values{"index": {"7"}, "wait": {"5m"}}
+				if _, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/job/web", Query: query}, nil); err != nil {
+					failed.Add(1)
+				}
+				ended.Add(1)
+			}()
+		}
+		for range 30 {
+			require.Error(t, getPath(t.Context(), client, "/v1/job/broken"))
+		}
+		hangs.Store(true)
+		for ended.Load() < queries { // This takes each retry that the budget regains.
+			go getPath(t.Context(), client, "/v1/job/broken")
+			time.Sleep(20 * time.Millisecond)
+		}
+		assert.Zero(t, failed.Load())
+	})
+}

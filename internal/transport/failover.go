@@ -15,6 +15,10 @@ const (
 	// hungAfter is how long an agent can be silent while it is probed before it is taken to hang.
 	hungAfter = 1500 * time.Millisecond
 
+	// headStart is how long another agent must have responded before a silent one is left. After a
+	// pause in the program's own network, all agents respond again at about the same time.
+	headStart = 500 * time.Millisecond
+
 	// electionGrace is how long the agent in use may see no leader while others do. After an election, not all servers know the leader at the same time.
 	electionGrace = 3 * time.Second
 
@@ -186,7 +190,7 @@ func (m *monitor) compareSilent(own *agent) {
 	best, bestRank, isSettled := m.best([]*agent{own}, beganLater)
 	switch {
 	case !isSettled || best == nil:
-	case own.keepsProbeWaiting(hungAfter):
+	case own.keepsProbeWaiting(hungAfter) && time.Since(best.probe.ended) >= headStart:
 		_, why := m.rankOf(own)
 		m.move(best, why)
 	case own.isSuspect() && bestRank == seesLeader:

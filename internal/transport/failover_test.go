@@ -915,3 +915,23 @@ func TestFailoverIsLoggedBeforeTheCallReturns(t *testing.T) {
 		})
 	}
 }
+
+// After a pause in the program's own network, the agent in use may respond a little after the others.
+func TestPauseOfOwnNetworkIsNoReasonToSwitch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t)
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		back := time.Now().Add(2500 * time.Millisecond)
+		for i, agent := range cluster.Agents() {
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
+				time.Sleep(time.Until(back))
+				if i == 0 {
+					time.Sleep(5 * time.Millisecond)
+				}
+				respond(w, r)
+			})
+		}
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		assert.Equal(t, client.Address(), client.CurrentAddress())
+	})
+}

@@ -3,6 +3,7 @@ package transport
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"maps"
 	"time"
@@ -42,7 +43,7 @@ type leaderState struct {
 type outageState struct {
 	reachable   probe
 	outage      error     // what that probe has shown, or nil
-	outageAt    time.Time // when a probe has last shown one
+	endedAt     time.Time // when the last outage ended
 	isReady     bool      // there was no outage at some time
 	failures    int       // of requests and probes, since the last success
 	lastFailure time.Time
@@ -91,6 +92,9 @@ func (s *outageState) isBeingProbed() bool {
 
 // end notes that there is no outage.
 func (s *outageState) end() {
+	if s.outage != nil {
+		s.endedAt = time.Now()
+	}
 	s.failures = 0
 	s.outage = nil
 	s.isReady = true
@@ -141,12 +145,14 @@ func (m *monitor) suspectsOutage(r *request) bool {
 	return m.outageOf(r).isInDoubt(r.config)
 }
 
-// hasRecovered reports whether an outage has ended during a request. Requests call it.
+// hasRecovered reports whether an outage or an election has ended during a request. A short election
+// shows only in the leader's name, because servers hold the probe until it is over. Requests call it.
 func (m *monitor) hasRecovered(r *request) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.outageOf(r)
-	return s.outage == nil && r.began.Before(s.outageAt.Add(probePause))
+	hasNewLeader := r.began.Before(m.leaderOf(r.targetRegion()).newSince)
+	return s.outage == nil && (r.began.Before(s.endedAt) || hasNewLeader)
 }
 
 // errNoProbeResult stands for the reason of an outage before there is one.
@@ -167,7 +173,7 @@ func (m *monitor) awaitLeader(ctx context.Context, r *request, limit time.Durati
 		// While no server responds, there is no point in asking for the leader too.
 		servers := &m.leaderOf(r.targetRegion()).ofServer
 		if s != servers && servers.isBeingProbed() {
-			s.outage, s.outageAt = servers.outage, time.Now()
+			s.outage = servers.outage
 		} else if s.reachable.isDue(probePause) {
 			m.probeReachable(s, r)
 		}
@@ -187,13 +193,21 @@ func (m *monitor) probeReachable(s *outageState, r *request) {
 	}
 	probe := r.newProbe(leaderPath, query)
 	probe.class, probe.failsFast = read, false // It is sent again when there is a new leader.
+	var body []byte
 	m.start(&s.reachable, func() error {
-		return m.ask(probe, leaderWait+time.Second, nil) // An agent without a leader says so within that time.
+		return m.ask(probe, leaderWait+time.Second, &body) // An agent without a leader says so within that time.
 	}, func() {
 		err, region := s.reachable.err, m.leaderOf(probe.targetRegion())
 		region.usedAt = time.Now()
+
+		// The monitor must learn of a new leader before it lets the waiting requests go. Otherwise it
+		// would take them for requests to the old leader, and end them.
+		var leader string
+		if json.Unmarshal(body, &leader) == nil {
+			region.noteLeader(leader)
+		}
 		if s.isOutage(err, probe.config, region.exists) {
-			s.outage, s.outageAt = err, time.Now()
+			s.outage = err
 			s.addFailure(err)
 			return
 		}
@@ -289,6 +303,7 @@ func (m *monitor) ask(probe *request, timeout time.Duration, out any) error {
 	defer cancel()
 	to, err := m.pick(ctx, probe)
 	if err == nil {
+		probe.knewNomad = m.isNomad(probe.config)
 		a := newAttempt(ctx, probe, to)
 		a.ticket.SkipsQueue = true
 		m.watch(a)

@@ -82,9 +82,11 @@ func (m *monitor) verifyPinned(ctx context.Context, r *request) error {
 	if a == m.region.given[0] && !a.isDiscovered {
 		return nil
 	}
-	m.probeAgent(a, recent)
-	if err := m.awaitProbe(ctx, r, a); err != nil {
-		return failure{error: err, unsent: true}
+	if !a.isServing(r) {
+		m.probeAgent(a, recent)
+		if err := m.awaitProbe(ctx, r, a); err != nil {
+			return failure{error: err, unsent: true}
+		}
 	}
 	namesServers := !a.probe.isRunning && len(a.status.servers) > 0
 	if rank, why := m.rankOf(a); rank == unusable && (a.isDiscovered || namesServers) {

@@ -72,10 +72,14 @@ func (a *attempt) fetch(conns *connections, out any) error {
 	if err != nil {
 		return r.wrap(err)
 	}
-	if out == nil {
+	body := res.Body.(*bufferedBody).buffer.Bytes()
+	switch out := out.(type) {
+	case nil:
+		return nil
+	case *[]byte:
+		*out = slices.Clone(body)
 		return nil
 	}
-	body := res.Body.(*bufferedBody).buffer.Bytes()
 	err = lenient.CheckValues(body, r.MaxSize)
 	if err == nil {
 		err = lenient.Decode(body, out)

@@ -124,7 +124,7 @@ func (s *retrier) report(ctx context.Context, last result, began time.Time) {
 	}
 	switch {
 	case ctx.Err() != nil && isUnsent(last.err): // It may only have waited behind other requests.
-	case isProxyNotFound(last.err) && !s.request.mayHaveWritten():
+	case last.res != nil && isProxyNotFound(last.err) && !s.request.mayHaveWritten():
 		// shouldResend finds out whether it is a failure.
 	default:
 		s.monitor.report(s.request, last)
@@ -135,8 +135,12 @@ func (s *retrier) report(ctx context.Context, last result, began time.Time) {
 // Nomad has answered it, or if the monitor has ended it because there is a better way now.
 func isWasted(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
-	return err != nil && !isUnsent(err) && !is(ErrNotFound) && !is(ErrConflict) && !is(errLeft) && !is(errNewLeader)
+	return err != nil && !isUnsent(err) && !is(ErrNotFound) && !is(ErrConflict) && !wasAbandoned(err)
 }
+
+// wasAbandoned reports whether the monitor has ended an attempt, because another agent is in use or
+// there is a new leader. Such an attempt might have succeeded, so sending it again needs no budget.
+func wasAbandoned(err error) bool { return errors.Is(err, errLeft) || errors.Is(err, errNewLeader) }
 
 // wasCutOff reports whether an attempt has ended in the way in which proxies end idle requests.
 func wasCutOff(last result) bool {
@@ -243,14 +247,11 @@ func (s *retrier) failOver(ctx context.Context, last result) *agent {
 	}
 	s.tried = append(s.tried, last.agent)
 
-	if !isUnsent(last.err) && !s.canAffordFailover(ctx, last.err) {
-		return nil
-	}
+	// The budget comes second, because a reservation would run out while pickOther waits for probes.
 	next, reasons := s.monitor.pickOther(ctx, r, s.tried)
-	if next != nil {
+	if next != nil && s.canAffordFailover(ctx, last.err) {
 		return next
 	}
-	s.releaseBudget()
 	if s.outcome.res == nil {
 		s.outcome.err = append(s.errors, reasons...)
 	} else if errors.Is(errors.Join(reasons...), ErrUnavailable) {

@@ -28,6 +28,8 @@ func (w *world) knownLimit(promise string, c *call) string {
 		return "the local agent's refusal stands until a server has been discovered"
 	case promise == "succeeds if it can" && w.isStuckBehindLocalAgent(c):
 		return "a client agent waits for a server that hangs"
+	case promise == "succeeds if it can" && c.hasTimedOut() && w.hasMissedOldLeader(c):
+		return "a Client with one address has not seen the old leader's name"
 	case promise == "succeeds if it can" && c.kind == revocation && w.hasAny(c.began, c.ended, regionDown):
 		return "a write does not wait for the authoritative region"
 	case promise == "succeeds if it can" && c.hasOnlyMetDeadBackends() && w.hasSoundLeader(c.ended):
@@ -50,11 +52,30 @@ func (w *world) isStuckBehindLocalAgent(c *call) bool {
 	})
 }
 
+// hasMissedOldLeader reports whether a leader that hangs was replaced during the first attempt of a
+// call, before a Client with one address had asked for its name.
+func (w *world) hasMissedOldLeader(c *call) bool {
+	if len(w.addresses) > 1 || w.setup == discovery || len(c.requests) == 0 {
+		return false
+	}
+	first := c.requests[0]
+	old := w.leaderOf(0, first.began)
+	replaced := first.began
+	for replaced <= first.ended && w.leaderOf(0, replaced) == old {
+		replaced += tick
+	}
+	hasAsked := slices.ContainsFunc(w.requests, func(r *request) bool {
+		isOwnProbe := r.call == nil && (r.owner == nil || r.owner == c)
+		return isOwnProbe && !r.failed && replaced-20*second < r.ended && r.ended < replaced
+	})
+	return replaced <= first.ended && w.has(old, replaced, freeze, unplug, partition) && !hasAsked
+}
+
 // hidesAttempts reports whether the official client has repeated the call by itself, and has returned
 // only the last error.
 func (c *call) hidesAttempts() bool {
-	return c.kind == lock && len(c.requests) > 0 && c.requests[0].result == "502 Bad Gateway" &&
-		!errors.Is(c.err, nomad.ErrConflict)
+	isRepeated := slices.ContainsFunc(c.requests, func(r *request) bool { return r.result == "502 Bad Gateway" })
+	return c.kind == lock && isRepeated && !errors.Is(c.err, nomad.ErrConflict)
 }
 
 // lacksLeader reports whether a server had no leader at some time during a call.

@@ -147,6 +147,9 @@ func succeedsIfItCan(w *world, c *call) string {
 	if c.kind == nodeRead && !c.failFast {
 		patience = 5 * second // No probe shows when the node is back, so only the retries wait.
 	}
+	if c.kind == nodeRead && w.setup == errorPages {
+		patience = 0 // The proxy's page does not say that a node is missing.
+	}
 	if w.setup == oneAddress && len(w.faults) == 1 && w.faults[0].kind == full && c.kind != renewal {
 		patience = 30 * second // Every request waits for a connection, except the renewal of a lock.
 	}
