@@ -10,42 +10,57 @@ import (
 	"time"
 )
 
-// agent has the connections to an agent.
+// An agent holds the connections to one Nomad agent, and tracks whether that agent is full.
 type agent struct {
 	agentKey
 	pool        *Pool
 	addr        string    // host:port
 	lastRequest time.Time // guarded by Pool.mu
 
-	idle       chan *conn    // connections that no request uses. Some have ended
-	baseSlots  chan struct{} // hold an element for each connection that counts
+	// idle holds the connections that are waiting for a request. Some may have been closed since
+	// they were added.
+	idle chan *conn
+
+	// baseSlots and extraSlots are semaphores that limit the number of connections. The extra slots
+	// are used only while the latency is above highLatency.
+	baseSlots  chan struct{}
 	extraSlots chan struct{}
 
-	mu          sync.Mutex
-	accepted    int           // open connections that the agent has accepted
-	usable      int           // accepted connections that have a slot, which means that no slow request uses them
-	hasServed   bool          // the agent has responded to a request
-	latency     time.Duration // of the quickest of the last responses, or at first of the quickest connection
-	lastRefusal time.Time     // when the agent last refused a connection
-	saysFull    bool          // it has said that it is full, which it says only of the first connections that it refuses
+	mu            sync.Mutex    // guards the fields below
+	acceptedConns int           // open connections that the agent has accepted
+	usableConns   int           // accepted connections that hold a slot
+	hasServed     bool          // whether the agent has ever accepted a connection
+	latency       time.Duration // estimated response time; see conn.regainSlot
+	lastRefusal   time.Time     // when the agent last refused a connection
 
-	// While the agent is considered full, these limit how many connections are made at the same time.
-	dialing   int
-	madeInRow int           // connections that were made since the last refusal
-	turnEnded chan struct{} // closed when one of those being made has been accepted or refused
+	// reportedFull records that the agent sent a 429 during the current run of refusals. It has to
+	// be remembered because an agent sends a 429 only for the first connections that it refuses.
+	reportedFull bool
+
+	// The following fields limit the number of concurrent dials while the agent is considered full.
+	// See takeTurn.
+	dialing       int           // number of dials that hold a turn
+	acceptedInRow int           // number of successful dials since the last refusal
+	turnEnded     chan struct{} // closed and replaced whenever a turn ends
 }
 
-// get returns a connection for a request that began then. It waits until one is idle, and makes another one if there is a slot for it.
+// get reserves a connection for a request that started at the time began. It waits for a connection
+// to become idle, and meanwhile dials a new one if a slot is free.
 func (a *agent) get(ctx context.Context, began time.Time) (*conn, error) {
-	var dialed <-chan error // the result of the connection that this request makes; nil while it makes none
+	// dialed receives the result of the dial that this request started. It is nil while no such
+	// dial is in progress.
+	var dialed <-chan error
 	cancel := func() {}
-	var review <-chan time.Time // when a request that another agent can have looks whether waiting is in vain
+
+	// recheck fires when a request that could go to another agent should check whether this one is
+	// still worth waiting for.
+	var recheck <-chan time.Time
 	for {
 		if c := a.nextIdle(); c != nil {
 			return c, nil
 		}
-		if review == nil && ticketOf(ctx).HasAlternative {
-			review = time.After(maxWaitAlternative)
+		if recheck == nil && ticketOf(ctx).HasAlternative {
+			recheck = time.After(maxWaitAlternative)
 		}
 		var base, extra chan struct{}
 		if dialed == nil {
@@ -62,18 +77,21 @@ func (a *agent) get(ctx context.Context, began time.Time) (*conn, error) {
 			dialed, cancel = a.dial(ctx, extra, false)
 		case err := <-dialed:
 			dialed = nil
-			if err != nil && time.Since(began) >= a.patience(ctx, err) {
+			if err != nil && time.Since(began) >= a.waitLimit(ctx, err) {
 				return nil, err
 			}
-		case <-review:
-			review = nil
-			if err := a.refusal(); err != nil && dialed == nil && !a.hasUsable() {
+		case <-recheck:
+			recheck = nil
+			if err := a.recentRefusal(); err != nil && dialed == nil && !a.hasUsable() {
 				return nil, err
 			}
 		case <-ctx.Done():
-			cancel() // its slot may be the last one
-			cause, reason := context.Cause(ctx), a.refusal()
-			if !errors.Is(cause, context.DeadlineExceeded) { // the program does not want it any more
+			// Abort the dial to free its slot, which may be the only one.
+			cancel()
+			cause := context.Cause(ctx)
+			reason := a.recentRefusal()
+			if !errors.Is(cause, context.DeadlineExceeded) {
+				// The caller canceled the request, so the agent is not to blame.
 				return nil, cause
 			}
 			if reason == nil {
@@ -84,8 +102,9 @@ func (a *agent) get(ctx context.Context, began time.Time) (*conn, error) {
 	}
 }
 
-// patience returns how long a request tries to get a connection if one could not be made.
-func (a *agent) patience(ctx context.Context, err error) time.Duration {
+// waitLimit returns how long a request keeps trying to get a connection after a dial has failed
+// with err. The limit is zero unless the agent refused the connection.
+func (a *agent) waitLimit(ctx context.Context, err error) time.Duration {
 	ticket := ticketOf(ctx)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -102,19 +121,20 @@ func (a *agent) patience(ctx context.Context, err error) time.Duration {
 	return maxWaitUnknown
 }
 
-// isBusy reports whether a request would have to wait for others, although the agent accepts more connections.
+// isBusy reports whether a new request would have to wait for other requests to finish, even though
+// the agent is not full.
 func (a *agent) isBusy() bool {
-	return len(a.idle) == 0 && len(a.baseSlots) == cap(a.baseSlots) && a.refusal() == nil
+	return len(a.idle) == 0 && len(a.baseSlots) == cap(a.baseSlots) && a.recentRefusal() == nil
 }
 
-// hasUsable reports whether there is a connection that no slow request uses.
+// hasUsable reports whether there is an accepted connection that is not blocked by a slow request.
 func (a *agent) hasUsable() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.usable > 0
+	return a.usableConns > 0
 }
 
-// nextIdle reserves an idle connection. It returns nil if there is none.
+// nextIdle reserves and returns an idle connection. It returns nil if there is none.
 func (a *agent) nextIdle() *conn {
 	for {
 		select {
@@ -128,17 +148,18 @@ func (a *agent) nextIdle() *conn {
 	}
 }
 
-// slots returns the slots that another connection can occupy. Extra ones help only if the agent takes long to respond.
+// slots returns the semaphores from which a new connection may take its slot. extra is nil unless
+// the latency is high, because more connections would not help.
 func (a *agent) slots() (base, extra chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.latency > farLatency {
+	if a.latency > highLatency {
 		return a.baseSlots, a.extraSlots
 	}
 	return a.baseSlots, nil
 }
 
-// takeSlot takes one of the base slots if one is free.
+// takeSlot tries to take a base slot without waiting, and reports whether it succeeded.
 func (a *agent) takeSlot() bool {
 	select {
 	case a.baseSlots <- struct{}{}:
@@ -148,48 +169,54 @@ func (a *agent) takeSlot() bool {
 	}
 }
 
-// refusal returns ErrFull or ErrNoResponse while the agent is considered full, or else nil.
-func (a *agent) refusal() error {
+// recentRefusal returns ErrFull or ErrNoResponse if the agent has refused a connection within the
+// last fullPeriod. Otherwise it returns nil.
+func (a *agent) recentRefusal() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if time.Since(a.lastRefusal) < fullFor {
+	if time.Since(a.lastRefusal) < fullPeriod {
 		return a.refusalReason()
 	}
 	return nil
 }
 
-// refusalReason returns ErrFull if the agent says that it is full, or still serves other connections, or else ErrNoResponse. The caller holds mu.
+// refusalReason returns ErrFull if the agent has said that it is full or keeps other connections
+// open, and ErrNoResponse otherwise. The caller must hold a.mu.
 func (a *agent) refusalReason() error {
-	if a.saysFull || a.accepted > 0 {
+	if a.reportedFull || a.acceptedConns > 0 {
 		return ErrFull
 	}
 	return ErrNoResponse
 }
 
-// refused notes that the agent has refused a connection, and whether it said that it is full. It returns ErrFull or ErrNoResponse.
-func (a *agent) refused(saysFull bool) error {
+// recordRefusal records that the agent has refused a connection, and whether it said that it is
+// full. It returns ErrFull or ErrNoResponse.
+func (a *agent) recordRefusal(reportedFull bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.saysFull = saysFull || a.saysFull && time.Since(a.lastRefusal) < fullFor
+	a.reportedFull = reportedFull || a.reportedFull && time.Since(a.lastRefusal) < fullPeriod
 	a.lastRefusal = time.Now()
-	a.madeInRow = 0
+	a.acceptedInRow = 0
 	return a.refusalReason()
 }
 
-// dialSpare makes a connection that replaces the last one, unless that is under way or the agent is full.
+// dialSpare starts to dial a replacement for the last connection. It does nothing if another
+// connection already exists or is being dialed, or if the agent is full.
 func (a *agent) dialSpare() {
-	if len(a.baseSlots)+len(a.extraSlots) == 1 && a.refusal() == nil && a.takeSlot() {
+	if len(a.baseSlots)+len(a.extraSlots) == 1 && a.recentRefusal() == nil && a.takeSlot() {
 		a.dial(context.Background(), a.baseSlots, true)
 	}
 }
 
-// dial makes a connection in the background and reports how that ended. Any request can use the connection.
+// dial opens a connection in the background, using a slot that the caller has already taken. The
+// outcome is sent on result. The new connection joins the idle ones, so any request may get it, and
+// the dial continues after ctx ends unless cancel is called.
 func (a *agent) dial(ctx context.Context, slot chan struct{}, isSpare bool) (result <-chan error, cancel func()) {
 	ctx, cancel = context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan error, 1)
 	go func() {
 		defer cancel()
-		defer context.AfterFunc(a.pool.open, cancel)()
+		defer context.AfterFunc(a.pool.ctx, cancel)()
 		c := &conn{agent: a, slot: slot, isSpare: isSpare, maxAge: maxAge/4 + rand.N(maxAge*3/4)}
 		err := a.connect(ctx, c)
 		if err != nil {
@@ -202,19 +229,21 @@ func (a *agent) dial(ctx context.Context, slot chan struct{}, isSpare bool) (res
 	return done, cancel
 }
 
-// takeTurn waits until another connection may be made to an agent that is considered full. After a
-// refusal that is one at a time. Once a few in a row have been accepted, each allows one more. So the
-// limit soon ends if the agent has room again, or if it was only a load balancer without a server that closed
-// the connections. takeTurn returns false if the context has ended first.
+// takeTurn waits until another dial to a full agent is allowed. It returns false if ctx ends first.
+//
+// After a refusal, only one dial may run at a time. Once chanceAccepts dials in a row have
+// succeeded, each further success allows one more. The limit therefore disappears quickly if the
+// agent has room again, or if the refusals came from a load balancer that briefly had no backend.
 func (a *agent) takeTurn(ctx context.Context) bool {
 	for {
 		a.mu.Lock()
-		isTurn, ended := a.dialing <= max(0, a.madeInRow-luckyConns), a.turnEnded
-		if isTurn {
+		mayDial := a.dialing <= max(0, a.acceptedInRow-chanceAccepts)
+		ended := a.turnEnded
+		if mayDial {
 			a.dialing++
 		}
 		a.mu.Unlock()
-		if isTurn {
+		if mayDial {
 			return true
 		}
 		select {
@@ -225,28 +254,31 @@ func (a *agent) takeTurn(ctx context.Context) bool {
 	}
 }
 
-// endTurn ends what takeTurn has begun, with the result of the connection.
+// endTurn releases the turn that takeTurn granted, and wakes the waiting dials. err is the result
+// of the dial.
 func (a *agent) endTurn(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.dialing--
 	if err == nil {
-		a.madeInRow++
+		a.acceptedInRow++
 	} else if errors.Is(err, syscall.ECONNREFUSED) {
-		// The agent is not full but gone, and all requests that wait should learn that at once.
+		// The agent is down rather than full. Lift the limit on dials, so that all waiting requests
+		// find that out at once.
 		a.lastRefusal = time.Time{}
-		a.madeInRow = luckyConns + a.pool.maxConns
+		a.acceptedInRow = chanceAccepts + a.pool.maxConns
 	}
 	close(a.turnEnded)
 	a.turnEnded = make(chan struct{})
 }
 
-// connect makes a connection. While the agent is considered full, it waits for its turn, and pauses.
+// connect opens c and adds it to the idle connections. If the agent is considered full, connect
+// first waits for its turn and then pauses briefly.
 func (a *agent) connect(ctx context.Context, c *conn) (err error) {
-	if err := a.pool.open.Err(); err != nil {
+	if err := a.pool.ctx.Err(); err != nil {
 		return err
 	}
-	if a.refusal() != nil && a.takeTurn(ctx) {
+	if a.recentRefusal() != nil && a.takeTurn(ctx) {
 		defer func() { a.endTurn(err) }()
 		select {
 		case <-time.After(fullPause + rand.N(fullPause)):
@@ -260,9 +292,9 @@ func (a *agent) connect(ctx context.Context, c *conn) (err error) {
 		return err
 	}
 	if c.isSpare {
-		c.accepted()
+		c.markAccepted()
 	}
-	c.timer = time.AfterFunc(slowRequest, c.timeout)
+	c.timer = time.AfterFunc(slowRequest, c.timerFired)
 	c.clientConn.SetStateHook(c.stateChanged)
 	c.stateChanged(c.clientConn)
 	return nil

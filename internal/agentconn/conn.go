@@ -16,74 +16,103 @@ import (
 	"time"
 )
 
-// conn is a connection to an agent, or to a proxy on the way there. net/http reads from it and writes to it.
+// A conn is a connection to an agent, either direct or through a proxy. It implements the net.Conn
+// that net/http uses, so that it can detect a refusal in the data that arrives.
 type conn struct {
-	net.Conn   // the socket, or TLS on it
+	net.Conn   // the socket, or a TLS connection on top of it
 	socket     *socket
 	clientConn *http.ClientConn
 	agent      *agent
-	tls        *tls.ConnectionState // nil without TLS, and through a proxy
+	tlsState   *tls.ConnectionState // nil without TLS or when a proxy is used
 	created    time.Time
-	maxAge     time.Duration // differs, so that connections that were made together do not end together
-	timer      *time.Timer
-	isSpare    bool // made to replace the last connection, and not for a request that waits
-	isTunnel   bool // to a proxy, with TLS to the agent inside, so that Read does not see the responses
 
-	// These are guarded by agent.mu.
-	slot       chan struct{} // that it occupies; nil if it has none
-	isAccepted bool          // the agent has responded, or has not refused a spare connection
+	// maxAge is random, so that connections that were opened together do not expire together.
+	maxAge time.Duration
+
+	// timer calls timerFired when a request becomes slow or the connection stays idle.
+	timer *time.Timer
+
+	// isSpare is set if the connection was opened to replace the last one, rather than for a
+	// waiting request.
+	isSpare bool
+
+	// isTunnel is set if the connection goes to a proxy and carries TLS to the agent. Read then
+	// sees only encrypted data.
+	isTunnel bool
+
+	// The following fields are guarded by agent.mu.
+	slot       chan struct{} // the semaphore in which the connection holds a slot, or nil
+	isAccepted bool          // whether markAccepted has counted the connection
 	isClosed   bool
 
-	lastUsed         atomic.Int64 // when the last request began or ended, in wall time: monotonic time can stand still during a suspend
-	isIdle           atomic.Bool  // no request uses it
-	awaitingResponse atomic.Bool  // RoundTrip has not returned
+	// lastUsed is the Unix time in nanoseconds at which the last request began or ended. It uses
+	// the wall clock, because the monotonic clock may stop while the machine is suspended.
+	lastUsed atomic.Int64
 
-	isUsed       bool                  // a request has used it before
-	hasResponded bool                  // a response to a request has begun
-	notHTTP      bool                  // what has arrived is no HTTP response. net/http has the better error then
-	lost         atomic.Pointer[error] // why the other side has ended the connection
-	isUnserved   atomic.Bool           // the agent has refused the connection in a way that keeps it from reading a request
+	isIdle           atomic.Bool // whether the connection is available for a request
+	awaitingResponse atomic.Bool // true from reserve until roundTrip has its result
+
+	isUsed       bool // whether a request other than a ping has used the connection
+	hasResponded bool // whether the first response has begun to arrive
+
+	// notHTTP is set if the first data to arrive was not an HTTP response. Read then leaves readErr
+	// unset, because the error from net/http is more helpful.
+	notHTTP bool
+
+	// readErr holds the error that Read returned when the other side ended the connection.
+	readErr atomic.Pointer[error]
+
+	// refusedUnread is set if the agent itself refused the connection without TLS. In that case it
+	// cannot have read the request.
+	refusedUnread atomic.Bool
 }
 
-// connect makes the connection.
+// connect dials the agent, through a proxy if the transport has one, and sets c.clientConn.
 func (c *conn) connect(ctx context.Context) error {
-	a, t := c.agent, c.agent.pool.transport.Clone()
+	a := c.agent
+	transport := c.agent.pool.transport.Clone()
 	agentTLS, proxyTLS := a.tlsConfigs()
-	t.TLSClientConfig = agentTLS // for TLS through a proxy
-	t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+	// net/http uses TLSClientConfig only for the handshake inside a proxy's tunnel.
+	transport.TLSClientConfig = agentTLS
+	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return c.dial(ctx, network, addr, nil)
 	}
-	t.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+	transport.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr != a.addr {
 			proxyTLS.ServerName = hostname(addr)
 			return c.dial(ctx, network, addr, proxyTLS)
 		}
 		return c.dial(ctx, network, addr, agentTLS)
 	}
-	if t.Proxy != nil { // net/http would leave out the port, which NO_PROXY can name
-		t.Proxy = func(*http.Request) (*url.URL, error) {
+	if transport.Proxy != nil {
+		// net/http would call Proxy without the port, but NO_PROXY entries can include one.
+		transport.Proxy = func(*http.Request) (*url.URL, error) {
 			return a.pool.transport.Proxy(&http.Request{URL: &url.URL{Scheme: a.scheme, Host: a.host}})
 		}
 	}
 	var err error
-	c.clientConn, err = t.NewClientConn(ctx, a.scheme, a.addr)
-	if IsLost(err) { // also by a proxy: the agent has received no request
+	c.clientConn, err = transport.NewClientConn(ctx, a.scheme, a.addr)
+	if IsLost(err) {
+		// The agent or a proxy closed the connection before any request was sent, so report this as
+		// a dial error.
 		err = &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
 	return err
 }
 
-// dial connects to an agent or a proxy, with TLS if there is a configuration for it.
+// dial connects to addr, which is the agent or a proxy. It uses TLS if config is not nil.
 func (c *conn) dial(ctx context.Context, network, addr string, config *tls.Config) (net.Conn, error) {
 	began := time.Now()
 	raw, err := c.agent.pool.transport.DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
-	c.created, c.isTunnel, c.socket = time.Now(), addr != c.agent.addr && c.agent.scheme == "https", &socket{Conn: raw}
+	c.created = time.Now()
+	c.isTunnel = addr != c.agent.addr && c.agent.scheme == "https"
+	c.socket = &socket{Conn: raw}
 	c.Conn = c.socket
 	if config != nil {
-		err = c.encrypt(ctx, config)
+		err = c.handshake(ctx, config)
 	}
 	if err == nil {
 		err = c.awaitRefusal(ctx, time.Since(began))
@@ -95,17 +124,19 @@ func (c *conn) dial(ctx context.Context, network, addr string, config *tls.Confi
 	return c, nil
 }
 
-// awaitRefusal waits for the agent to refuse the connection, if that is full or if there is time. A request that is sent too early
-// may be lost. The refusal takes as long to arrive as the connection has taken.
-func (c *conn) awaitRefusal(ctx context.Context, distance time.Duration) error {
-	wait := refusalTime
+// awaitRefusal gives the agent time to refuse a new connection, because a request that is sent
+// before the refusal arrives may be lost. It waits only if the agent is considered full or the
+// connection is a spare. The wait is extended by setupTime, because a refusal takes about as long
+// to arrive as the connection took to set up.
+func (c *conn) awaitRefusal(ctx context.Context, setupTime time.Duration) error {
+	wait := refusalWait
 	if c.isSpare {
-		wait = spareRefusalTime
-	} else if c.agent.refusal() == nil {
+		wait = spareRefusalWait
+	} else if c.agent.recentRefusal() == nil {
 		return nil
 	}
 	defer context.AfterFunc(ctx, func() { c.Conn.Close() })()
-	c.Conn.SetReadDeadline(time.Now().Add(wait + distance))
+	c.Conn.SetReadDeadline(time.Now().Add(wait + setupTime))
 	defer c.Conn.SetReadDeadline(time.Time{})
 	first := make([]byte, 256)
 	switch n, err := c.Conn.Read(first); {
@@ -114,19 +145,22 @@ func (c *conn) awaitRefusal(ctx context.Context, distance time.Duration) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
 	default:
-		return c.agent.refused(isFull(first[:n]))
+		return c.agent.recordRefusal(isFullResponse(first[:n]))
 	}
 }
 
-// reserve reserves the connection for a request. It returns false if the connection has ended, or ends now because of its age.
+// reserve reserves the connection for a request. It returns false if the connection is already
+// closed, or if reserve closed it for being too old or idle for too long.
 func (c *conn) reserve() bool {
 	if c.clientConn.Reserve() != nil {
 		return false
 	}
 	now := time.Now()
 	idle := time.Duration(now.UnixNano() - c.lastUsed.Swap(now.UnixNano()))
-	ends, needsSpare := c.checkAge(now)
-	if ends || idle > maxIdle { // the timer stands still while the machine is suspended
+	expired, needsSpare := c.checkAge(now)
+	if expired || idle > maxIdle {
+		// The idle time has to be checked here as well, because c.timer fires only at intervals and
+		// stops while the machine is suspended.
 		c.clientConn.Close()
 		return false
 	}
@@ -140,22 +174,27 @@ func (c *conn) reserve() bool {
 	return true
 }
 
-// checkAge reports whether the connection ends because of its age, or needs a spare one because it is old and the last one.
-func (c *conn) checkAge(now time.Time) (ends, needsSpare bool) {
+// checkAge checks whether the connection has outlived its lifetime. If so, it releases the slot and
+// reports that the connection has expired. The last usable connection never expires; checkAge
+// reports that it needs a spare instead.
+func (c *conn) checkAge(now time.Time) (expired, needsSpare bool) {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	limit := c.maxAge
-	if now.Sub(a.lastRefusal) < fullFor { // a process with more connections gives them up sooner
-		limit = limit * 4 / time.Duration(4+a.usable)
+	if now.Sub(a.lastRefusal) < fullPeriod {
+		// The agent is full. The more connections this process has, the sooner it gives them up.
+		limit = limit * 4 / time.Duration(4+a.usableConns)
 	}
 	if now.Sub(c.created) < limit {
 		return false, false
 	}
-	if a.usable <= 1 {
+	if a.usableConns <= 1 {
 		return false, true
 	}
-	c.releaseSlot() // at once, so that no two connections end at the same time and leave none
+	// Release the slot before unlocking. Otherwise the last two connections could expire at the
+	// same time and leave none.
+	c.releaseSlot()
 	return true, false
 }
 
@@ -167,10 +206,10 @@ func (c *conn) roundTrip(req *http.Request) (*http.Response, error) {
 	res, err := c.clientConn.RoundTrip(req)
 	if err == nil {
 		if !c.isUsed {
-			c.accepted()
+			c.markAccepted()
 		}
 		if res.TLS == nil {
-			res.TLS = c.tls
+			res.TLS = c.tlsState
 		}
 	}
 	c.isUsed = true
@@ -179,15 +218,16 @@ func (c *conn) roundTrip(req *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-// stateChanged makes the connection available to the next request if the last one has ended. net/http calls it at the end of a
-// response, which can be before RoundTrip has returned the response.
+// stateChanged returns the connection to the idle ones once its request has finished. net/http
+// calls it at the end of a response, which can be before RoundTrip returns, so roundTrip calls it
+// too.
 func (c *conn) stateChanged(*http.ClientConn) {
 	if c.awaitingResponse.Load() || c.clientConn.Available() == 0 || !c.isIdle.CompareAndSwap(false, true) {
 		return
 	}
 	now := time.Now().UnixNano()
 	took := time.Duration(now - c.lastUsed.Swap(now))
-	if c.agent.pool.open.Err() != nil || !c.regainSlot(took) {
+	if c.agent.pool.ctx.Err() != nil || !c.regainSlot(took) {
 		c.closeIfIdle()
 		return
 	}
@@ -199,13 +239,16 @@ func (c *conn) stateChanged(*http.ClientConn) {
 	}
 }
 
-// regainSlot notes how long a request took. It returns false if that was so long that the connection has lost its slot, and there
-// is no other one.
+// regainSlot updates the agent's latency with took, the duration of the last request or of the
+// dial. If the connection gave up its slot during a slow request, regainSlot tries to take a new
+// one. It reports whether the connection holds a slot.
 func (c *conn) regainSlot(took time.Duration) bool {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.latency = min(took, a.latency*3/2+100*time.Microsecond) // grows step by step: a single slow response says nothing
+	// The estimate falls at once but rises gradually, so that a single slow response does not make
+	// the agent look distant.
+	a.latency = min(took, a.latency*3/2+100*time.Microsecond)
 	if c.slot != nil {
 		return true
 	}
@@ -213,11 +256,11 @@ func (c *conn) regainSlot(took time.Duration) bool {
 		return false
 	}
 	c.slot = a.baseSlots
-	a.usable++
+	a.usableConns++
 	return true
 }
 
-// releaseSlot gives up the connection's slot. The caller holds agent.mu.
+// releaseSlot releases the connection's slot, if it holds one. The caller must hold agent.mu.
 func (c *conn) releaseSlot() {
 	if c.slot == nil {
 		return
@@ -225,51 +268,59 @@ func (c *conn) releaseSlot() {
 	<-c.slot
 	c.slot = nil
 	if c.isAccepted {
-		c.agent.usable--
+		c.agent.usableConns--
 	}
 }
 
-// accepted notes that the agent has accepted the connection.
-func (c *conn) accepted() {
+// markAccepted records that the agent has accepted the connection, either by responding to a
+// request or by not refusing a spare connection.
+func (c *conn) markAccepted() {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if c.isClosed || c.isAccepted { // a spare connection was accepted before its first request
+	if c.isClosed || c.isAccepted {
+		// A spare connection has already been counted by the time of its first response.
 		return
 	}
-	c.isAccepted, a.hasServed = true, true
-	a.accepted++
+	c.isAccepted = true
+	a.hasServed = true
+	a.acceptedConns++
 	if c.slot != nil {
-		a.usable++
+		a.usableConns++
 	}
 }
 
-// Close ends the connection.
+// Close closes the connection and releases its slot.
 func (c *conn) Close() error {
 	a := c.agent
 	a.mu.Lock()
 	c.releaseSlot()
 	if c.isAccepted {
-		a.accepted--
+		a.acceptedConns--
 	}
 	c.isClosed = true
 	a.mu.Unlock()
 	return c.Conn.Close()
 }
 
-// closeIfIdle closes the connection unless a request uses it.
+// closeIfIdle closes the connection unless a request is using it.
 func (c *conn) closeIfIdle() {
 	if c.clientConn.Reserve() == nil {
 		c.clientConn.Close()
 	}
 }
 
-// timeout is called when a request has taken long, or when the connection has been idle for a while.
-func (c *conn) timeout() {
+// timerFired runs when a request has taken slowRequest, or when the connection has been idle for
+// another maxSurplusIdle. A busy connection gives up its slot. An idle connection is closed, unless
+// it is the last one and has been idle for less than maxIdle.
+func (c *conn) timerFired() {
 	a := c.agent
 	a.mu.Lock()
-	isIdle, isLast := c.isIdle.Load(), a.usable == 1
-	if !isIdle || !isLast { // at once, so that two connections whose time is over together do not both take the other for the last one
+	isIdle := c.isIdle.Load()
+	isLast := a.usableConns == 1
+	if !isIdle || !isLast {
+		// Release the slot before unlocking. Otherwise two connections that time out together could
+		// each rely on the other to stay open.
 		c.releaseSlot()
 	}
 	a.mu.Unlock()
@@ -277,55 +328,71 @@ func (c *conn) timeout() {
 	if isIdle && isLast && idle < maxIdle {
 		c.timer.Reset(maxSurplusIdle)
 	} else {
-		c.closeIfIdle() // also if net/http has not reported the end of a response, because it came very soon after the last one
+		// A connection that looks busy may in fact be idle, because net/http does not always report
+		// the end of a response that closely follows the previous one.
+		c.closeIfIdle()
 	}
 }
 
-// Read notes why the connection has ended, because net/http returns errors of its own.
+// Read reads from the connection and watches for a refusal. It saves the error that ends the
+// connection in c.readErr, because net/http replaces that error with its own.
 func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	switch {
-	case !c.hasResponded && isFull(p[:n]):
-		c.isUnserved.Store(c.agent.scheme == "http" && bytes.HasPrefix(p[:n], rawRefusal))
-		n, err = 0, c.agent.refused(true)
-	case n > 0 && c.isIdle.Load() && !c.isTunnel: // nobody has asked for it, and net/http would write it to the log
-		n, err = 0, io.EOF
-	case n > 0 && !c.hasResponded && c.awaitingResponse.Load(): // and not the handshake of a proxy
+	case !c.hasResponded && isFullResponse(p[:n]):
+		c.refusedUnread.Store(c.agent.scheme == "http" && bytes.HasPrefix(p[:n], rawRefusal))
+		n = 0
+		err = c.agent.recordRefusal(true)
+	case n > 0 && c.isIdle.Load() && !c.isTunnel:
+		// No request is waiting for this data. Discard it and end the connection, because net/http
+		// would log it as an unsolicited response.
+		n = 0
+		err = io.EOF
+	case n > 0 && !c.hasResponded && c.awaitingResponse.Load():
+		// This is the start of the first response. Data that arrives before any request belongs to
+		// the handshake with a proxy.
 		c.hasResponded = c.isTunnel || strings.HasPrefix("HTTP/1.", string(p[:min(n, 7)]))
 		c.notHTTP = !c.hasResponded
 	case !c.hasResponded && c.isRefusal(err):
-		c.agent.refused(false)
+		c.agent.recordRefusal(false)
 	}
 	if err != nil && !c.notHTTP && !errors.Is(err, net.ErrClosed) {
-		c.lost.Store(&err)
+		c.readErr.Store(&err)
 	}
 	return n, err
 }
 
-// isRefusal reports whether the end of a connection on which nothing has arrived means that the agent has refused it. Later,
-// something on the way has cut it.
+// isRefusal reports whether err, which ended a connection before any response arrived, means that
+// the agent refused the connection. An agent refuses right away, so a connection that lasted for a
+// second or more was cut for another reason.
 func (c *conn) isRefusal(err error) bool {
 	return IsLost(err) && !errors.Is(err, net.ErrClosed) && time.Since(c.created) < time.Second
 }
 
-// rawRefusal is how an agent itself begins its refusal of a connection. A proxy that passes it on, and may use TLS on the way to the agent, writes other headers.
+// rawRefusal is the start of a refusal that comes directly from an agent. A proxy that forwards the
+// refusal writes different headers. The difference matters because the proxy may use TLS to reach
+// the agent, which may then have run the request.
 var rawRefusal = []byte("HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: ")
 
-// isFull reports whether an agent says that it is full. The 429 of a proxy says something else.
-func isFull(first []byte) bool {
+// isFullResponse reports whether first, the first data on a connection, is the 429 response of a
+// full agent. A proxy's own 429 response has a different body.
+func isFullResponse(first []byte) bool {
 	return bytes.HasPrefix(first, []byte("HTTP/1.1 429 ")) && IsRefusal(first)
 }
 
-// socket notes whether something of a request has been sent.
+// A socket is a network connection that records whether any part of the current request has been
+// sent.
 type socket struct {
 	net.Conn
-	sent atomic.Bool // since the last request began
+	sent atomic.Bool
 }
 
-// Write reports success if the other side has closed the connection. With an error net/http would stop reading, and the agent's
-// refusal, or a response that it has sent before, would be lost. Read reports the end of the connection.
+// Write writes p, and reports success even if the other side has closed the connection. After a
+// write error, net/http would stop reading and miss a refusal or a response that the agent has
+// already sent. The next Read reports the end of the connection instead.
 func (s *socket) Write(p []byte) (int, error) {
-	before := s.sent.Swap(true) // the response can be there before Write returns
+	// Set the flag first, because the response can arrive before the write returns.
+	before := s.sent.Swap(true)
 	n, err := s.Conn.Write(p)
 	if n == 0 && err != nil {
 		s.sent.Store(before)

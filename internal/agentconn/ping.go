@@ -10,27 +10,32 @@ import (
 	"time"
 )
 
-// maxPingBody is how many bytes of the response to a ping are read. An agent sends none, but a proxy can send an error page.
+// maxPingBody limits how many bytes are read from the response to a ping. An agent sends no body,
+// but a proxy may send an error page.
 const maxPingBody = 16 << 10
 
-// maxDroppedPings is after how many pings without a response a write is sent without one. An agent that is full says so, or ends the handshake, so these are
-// dropped by a proxy. If that is wrong, the write fails with an unknown outcome.
+// maxDroppedPings is the number of unanswered pings after which a write is sent without a ping. A
+// full agent normally sends a 429 or aborts the TLS handshake, so it is probably a proxy that drops
+// the pings. If the agent is full after all, the write fails with an unknown outcome.
 const maxDroppedPings = 3
 
-// errNoPings reports that the other side has responded to a ping and closed the connection, as some proxies do.
-var errNoPings = errors.New("the connection was closed after a ping")
+// errClosedAfterPing reports that a ping got a response but left the connection unusable. Some
+// proxies close the connection after a ping.
+var errClosedAfterPing = errors.New("the connection was closed after a ping")
 
-// isWrite reports whether a request with this method can change something.
+// isWrite reports whether a request with the given method may modify state.
 func isWrite(method string) bool {
 	return method != "" && method != http.MethodGet && method != http.MethodHead
 }
 
-// IsRefusal reports whether the body of a response with the status 429 is an agent's refusal of a connection. The rate limit of a proxy has another text.
+// IsRefusal reports whether body, the body of a 429 response, is the message with which an agent
+// refuses a connection. A proxy that enforces a rate limit sends a different message.
 func IsRefusal(body []byte) bool {
 	return bytes.Contains(body, []byte("too many concurrent connections"))
 }
 
-// getAccepted is like get, but it pings a connection on which the agent has not responded yet, and takes another one if the agent refuses that.
+// getAccepted is like get, but it first pings a connection that has not been used yet. If the agent
+// refuses that connection, getAccepted tries another one.
 func (a *agent) getAccepted(ctx context.Context, began time.Time) (*conn, error) {
 	for dropped := 0; ; {
 		c, err := a.get(ctx, began)
@@ -43,25 +48,28 @@ func (a *agent) getAccepted(ctx context.Context, began time.Time) (*conn, error)
 			return c, nil
 		case ctx.Err() != nil:
 			return nil, err
-		case err == errNoPings:
+		case err == errClosedAfterPing:
 			return a.get(ctx, began)
 		}
-		if refusal := a.refusal(); refusal != nil && IsLost(err) { // the connection was closed without a word
+		if refusal := a.recentRefusal(); refusal != nil && IsLost(err) {
+			// The agent refused the connection by closing it without a response.
 			err = refusal
 		}
 		if err == ErrNoResponse {
 			dropped++
 			continue
 		}
-		if time.Since(began) >= a.patience(ctx, err) {
+		if time.Since(began) >= a.waitLimit(ctx, err) {
 			return nil, err
 		}
 	}
 }
 
-// ping finds out whether the agent has accepted the reserved connection. If it returns nil, the connection is still reserved. Otherwise it is closed.
+// ping checks whether the agent has accepted c, which must be reserved. If ping returns nil, the
+// connection is still reserved. Otherwise it has been closed.
 //
-// The request is "OPTIONS *", which HTTP defines as a ping. The agent's HTTP server answers it by itself, so it needs no token and no leader, and is not logged.
+// The request is "OPTIONS *", which HTTP defines as a ping. The agent's HTTP server answers it
+// without calling a handler, so it needs neither a token nor a leader, and is not logged.
 func (c *conn) ping(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { c.clientConn.Close() })
 	err := c.sendPing()
@@ -76,25 +84,27 @@ func (c *conn) ping(ctx context.Context) error {
 	return nil
 }
 
-// sendPing sends a ping and reads its response. It does not use the context of the waiting request, whose httptrace hooks are only for that request.
+// sendPing sends a ping and reads the response. It does not use the context of the waiting request,
+// because the httptrace hooks in that context must not see the ping.
 func (c *conn) sendPing() error {
 	a := c.agent
 	res, err := c.clientConn.RoundTrip(&http.Request{Method: http.MethodOptions, URL: &url.URL{Scheme: a.scheme, Host: a.host, Opaque: "*"}, Header: http.Header{}})
 	if err != nil {
-		if lost := c.lost.Load(); lost != nil {
-			return *lost
+		if readErr := c.readErr.Load(); readErr != nil {
+			return *readErr
 		}
 		return err
 	}
 	defer res.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxPingBody))
 	switch {
-	case res.StatusCode == http.StatusTooManyRequests && IsRefusal(body): // in the tunnel of a proxy, where Read does not see it
-		return a.refused(true)
+	case res.StatusCode == http.StatusTooManyRequests && IsRefusal(body):
+		// The refusal came through a proxy's tunnel, where conn.Read cannot detect it.
+		return a.recordRefusal(true)
 	case err != nil:
 		return err
 	case res.Close, len(body) == maxPingBody:
-		return errNoPings
+		return errClosedAfterPing
 	}
 	return nil
 }

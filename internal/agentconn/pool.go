@@ -1,19 +1,27 @@
-// Package agentconn shares connections to Nomad agents among the requests of a process. It chooses the connection for each request,
-// and net/http speaks HTTP on it.
+// Package agentconn shares connections to Nomad agents among the requests of a process. It chooses
+// the connection for each request, and leaves the HTTP protocol to net/http.
 //
-// An agent accepts 100 connections per client IP, shared by all programs on that machine. It answers a few more with a raw 429, and
-// closes all others without a word. So these rules hold for each agent:
+// An agent accepts 100 connections per client IP, shared by all programs on that machine. At that
+// limit the agent is "full" and refuses new connections: it answers the first few with a raw 429
+// response, and closes the rest without sending anything. The pool therefore follows these rules
+// for each agent:
 //
-//   - A process makes up to 16 connections when it needs them, and more, up to the limit of New, only if the agent takes over 5 ms to
-//     respond. A connection whose request takes over 0.4 s does not count, so that slow requests do not hold up quick ones.
-//   - A connection is closed after up to 5 s, and earlier while the agent is full, so that other processes get their share.
-//   - The last connection is closed only when another one has replaced it, or when it has been idle for 8 s. It is replaced so that a host name
-//     with another address, or another certificate, takes effect.
-//   - While the agent is full, requests wait. New connections are made one at a time, or more after
-//     some have been accepted, and are used only if the agent does not refuse them.
-//   - A probe does not wait behind other requests. If all connections are in use, it gets one of its own.
-//   - With TLS, an agent can run the request that arrives on a connection which it refuses. So a request that changes something is then sent only on
-//     a connection on which the agent has already responded, if need be to a ping.
+//   - A process opens up to 16 connections as it needs them. It opens more, up to the limit passed
+//     to New, only if the agent takes over 5 ms to respond. Each connection occupies a "slot" of
+//     this limit. It gives the slot up when its request has run for 0.4 s, so that slow requests do
+//     not hold up quick ones.
+//   - A connection takes new requests for at most 5 s, and for less while the agent is full, so
+//     that other processes get their share.
+//   - The last connection is the exception. It stays in use until a "spare" connection has replaced
+//     it, or until it has been idle for 8 s. Replacing it lets a changed DNS record or a new
+//     certificate take effect.
+//   - While the agent is full, requests wait. New connections are opened one at a time until
+//     several have been accepted, and each is used only after the agent has had time to refuse it.
+//   - A request that skips the queue, such as a probe, does not wait behind other requests. If all
+//     connections are in use, it gets a separate one.
+//   - With TLS, an agent may run a request that arrives on a connection which it refuses. A write
+//     over TLS is therefore sent on a connection on which the agent has already responded. A new
+//     connection is pinged first.
 package agentconn
 
 import (
@@ -33,75 +41,149 @@ import (
 )
 
 const (
-	baseConns   = 16                     // with more connections, calls to a near agent are no faster
-	farLatency  = 5 * time.Millisecond   // an agent that takes longer to respond gets more connections
-	slowRequest = 400 * time.Millisecond // a connection whose request takes longer does not count
+	// baseConns is the number of connections that every agent may get. More connections do not make
+	// calls to a nearby agent any faster.
+	baseConns = 16
 
-	luckyConns = 3 // a full agent can accept this many in a row, because other processes have closed theirs
+	// An agent whose latency is above highLatency may get more than baseConns connections.
+	highLatency = 5 * time.Millisecond
 
-	maxAge         = 5 * time.Second
-	maxIdle        = 8 * time.Second // of the last connection, after which no request uses it. Many proxies close it after 10 s
-	maxSurplusIdle = maxAge / 2      // of the others
+	// chanceAccepts is the number of connections in a row that a full agent may accept by chance,
+	// because other processes have just closed theirs.
+	chanceAccepts = 3
+)
 
-	fullFor            = 10 * time.Second       // how long an agent that refused a connection is considered full
-	fullPause          = 20 * time.Millisecond  // before each new connection to a full agent
-	refusalTime        = 20 * time.Millisecond  // nine of ten refusals arrive within it
-	spareRefusalTime   = 400 * time.Millisecond // when no request waits for the connection
-	maxWait            = 30 * time.Second       // of a request for a connection to a full agent
-	maxWaitUnknown     = 5 * time.Second        // if the agent has never responded, and does not say that it is full
-	maxWaitFailFast    = 2 * time.Second        // if it does not say so, and the request fails fast
-	maxWaitAlternative = time.Second            // if another agent can have the request
-	dialTimeout        = 10 * time.Second       // for a connection with its TLS handshake
+// The durations below depend on each other. Keep these relations when you change one:
+//
+//   - maxSurplusIdle < maxAge < maxIdle. Age is checked only when a request takes a connection, so
+//     maxSurplusIdle has to close the unused ones. The last connection lasts longest, but maxIdle
+//     must stay below the 10 s after which many proxies close an idle connection. A request that is
+//     sent at that moment is lost.
+//   - maxAge < fullPeriod, so that a single refusal shortens the lifetime of a whole generation of
+//     connections.
+//   - maxAge is far below maxWait, so that other processes give up their connections several times
+//     while a request waits for a full agent.
+//   - maxWaitAlternative < maxWaitFailFast < maxWaitUnknown < maxWait. A request waits longer if it
+//     has nowhere else to go, and if the agent is known to be full rather than down. These limits
+//     apply when a dial fails, so a dial that hangs can exceed them by up to dialTimeout.
+//   - slowRequest < maxWaitAlternative. When a request decides whether to give up on a full agent,
+//     the connections that slow requests were blocking must no longer count as usable.
+//   - A dial to a full agent spends up to 2*fullPause + refusalWait on waiting. That must fit into
+//     maxWaitAlternative many times, because such dials are made one at a time.
+//   - refusalWait and spareRefusalWait count toward dialTimeout and toward the connection's age, so
+//     they must be well below the shortest lifetime, which is maxAge/4.
+//   - maxWait, maxIdle and fullPeriod are below the minute after which Pool.agent forgets an agent
+//     that has had no new request.
+const (
+	// Once a request has run for slowRequest, its connection no longer counts toward the limit, so
+	// that slow requests cannot block quick ones.
+	slowRequest = 400 * time.Millisecond
+
+	// Each connection gets a random lifetime between maxAge/4 and maxAge.
+	maxAge = 5 * time.Second
+
+	// A connection that has been idle for longer than maxIdle is never used again. Only the last
+	// connection to an agent is kept that long.
+	maxIdle = 8 * time.Second
+
+	// A connection that has been idle for maxSurplusIdle is closed, unless it is the last one.
+	maxSurplusIdle = maxAge / 2
+
+	// An agent is considered full for fullPeriod after it has refused a connection.
+	fullPeriod = 10 * time.Second
+
+	// Each dial to a full agent is delayed by a random time between fullPause and twice that.
+	fullPause = 20 * time.Millisecond
+
+	// refusalWait is how long a new connection to a full agent is watched for a refusal before it
+	// is used. Nine out of ten refusals arrive within this time.
+	refusalWait = 20 * time.Millisecond
+
+	// spareRefusalWait replaces refusalWait for a spare connection. It can be longer because no
+	// request is waiting for that connection.
+	spareRefusalWait = 400 * time.Millisecond
+
+	// maxWait limits how long a request waits for a full agent to accept a connection.
+	maxWait = 30 * time.Second
+
+	// maxWaitUnknown limits the wait if the agent has never responded and closes connections
+	// without saying that it is full. The address may not belong to an agent at all.
+	maxWaitUnknown = 5 * time.Second
+
+	// maxWaitFailFast limits the wait of a FailsFast request if the agent closes connections
+	// without saying that it is full.
+	maxWaitFailFast = 2 * time.Second
+
+	// maxWaitAlternative limits the wait of a request that can go to another agent, or that skips
+	// the queue.
+	maxWaitAlternative = time.Second
+
+	// dialTimeout limits the time to set up a connection, including its TLS handshake.
+	dialTimeout = 10 * time.Second
 )
 
 var (
-	// ErrFull reports that the agent accepts no more connections from this address, by its own words.
+	// ErrFull reports that the agent has reached its connection limit for this client IP. Either
+	// the agent said so, or it closes new connections while it keeps existing ones open.
 	ErrFull = errors.New("the agent accepts no more connections from this address")
 
-	// ErrNoResponse reports that each new connection was closed without a response.
+	// ErrNoResponse reports that new connections are closed without a response. The agent may be
+	// full, or the address may belong to a load balancer that has no backend.
 	ErrNoResponse = errors.New("each new connection was closed without a response: the agent accepts no more " +
 		"connections from this address, or nothing there speaks this protocol")
 
-	// ErrRefusedLate reports that the agent refused a connection after a write had been sent on it. It may have run the request anyway.
+	// ErrRefusedLate reports that the agent refused a connection after a write had been sent on it.
+	// The agent may have run the write anyway.
 	ErrRefusedLate = errors.New("the agent refused the connection after the request was sent: it accepts no more connections from this address")
 
-	// ErrNoConnection reports that the network or a firewall dropped what was sent to make a connection.
+	// ErrNoConnection reports that a request reached its deadline while it was waiting for a
+	// connection, although the agent had not refused any. This happens, for example, when a
+	// firewall drops packets.
 	ErrNoConnection = errors.New("no connection could be made")
 )
 
-// Pool is an http.RoundTripper for any number of agents.
+// A Pool is an http.RoundTripper that manages the connections to any number of agents.
 type Pool struct {
 	transport *http.Transport
-	tls       func(name string) *tls.Config
+	tlsConfig func(name string) *tls.Config
 	maxConns  int
-	open      context.Context
-	close     context.CancelFunc
+	ctx       context.Context // canceled by Close
+	cancel    context.CancelFunc
 
 	mu     sync.Mutex
 	agents map[agentKey]*agent
 }
 
-// New returns a Pool that makes connections with a transport, up to maxConns to an agent. tls returns the configuration for
-// each, with the ServerName of a Ticket.
+// New returns a Pool that uses transport to open connections, with a limit of maxConns per agent.
+// For each new connection, the Pool calls tls with the Ticket's ServerName to get the TLS
+// configuration.
 func New(transport *http.Transport, tls func(name string) *tls.Config, maxConns int) *Pool {
-	p := &Pool{transport: transport, tls: tls, maxConns: maxConns, agents: map[agentKey]*agent{}}
-	p.open, p.close = context.WithCancel(context.Background())
+	p := &Pool{transport: transport, tlsConfig: tls, maxConns: maxConns, agents: map[agentKey]*agent{}}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
 
+// An agentKey identifies a set of interchangeable connections.
 type agentKey struct {
-	scheme, host, name string
-	isExpress          bool // these connections are for requests that skip the queue
+	scheme, host, serverName string
+
+	// skipsQueue selects a second set of connections to the same agent, which is reserved for
+	// requests that skip the queue.
+	skipsQueue bool
 }
 
-// RoundTrip sends a request once. It waits for a connection, and uses another one if the agent has not received the request.
+// RoundTrip waits for a connection and sends the request on it. It sends the request again on
+// another connection only if the agent cannot have read it, or if the request is a read and the
+// agent refused the connection with a 429 response.
 func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 	ticket := ticketOf(original.Context())
 	ticket.state.CompareAndSwap(unused, queued)
-	key := agentKey{scheme: original.URL.Scheme, host: strings.ToLower(original.URL.Host), name: ticket.ServerName}
-	a, req, began := p.agent(key, original.URL), original, time.Now()
+	key := agentKey{scheme: original.URL.Scheme, host: strings.ToLower(original.URL.Host), serverName: ticket.ServerName}
+	a := p.agent(key, original.URL)
+	req := original
+	began := time.Now()
 	if ticket.SkipsQueue && a.isBusy() {
-		key.isExpress = true
+		key.skipsQueue = true
 		a = p.agent(key, original.URL)
 	}
 	get := a.get
@@ -110,7 +192,7 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 	}
 	for {
 		c, err := get(req.Context(), began)
-		if err == nil && !ticket.use() {
+		if err == nil && !ticket.markSent() {
 			c.clientConn.Close()
 			<-req.Context().Done()
 			err = context.Cause(req.Context())
@@ -121,7 +203,9 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 			}
 			return nil, &requestError{error: err, isUnsent: true}
 		}
-		if !c.isUsed { // no second ping, or a proxy that closes each connection after one response would get nothing else
+		// If this new connection fails, do not ping the next one. A proxy that closes each
+		// connection after one response would otherwise receive nothing but pings.
+		if !c.isUsed {
 			get = a.get
 		}
 		res, err := c.roundTrip(req)
@@ -129,26 +213,29 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 			res.Request = original
 			return res, nil
 		}
-		lost := c.lost.Load()
-		if lost == nil { // the request or the response is wrong
+		readErr := c.readErr.Load()
+		if readErr == nil {
+			// The other side did not end the connection, so another one would not help. The request
+			// was canceled, or the request or the response is invalid.
 			return nil, &requestError{error: err}
 		}
-		mayHaveRun := isWrite(req.Method) && c.socket.sent.Load() && !c.isUnserved.Load()
-		if *lost == ErrFull && mayHaveRun {
+		mayHaveRun := isWrite(req.Method) && c.socket.sent.Load() && !c.refusedUnread.Load()
+		if *readErr == ErrFull && mayHaveRun {
 			return nil, &requestError{error: ErrRefusedLate}
 		}
-		isUnread := *lost == ErrFull || IsLost(*lost) && !c.socket.sent.Load()
+		isUnread := *readErr == ErrFull || IsLost(*readErr) && !c.socket.sent.Load()
 		if !isUnread {
-			return nil, &requestError{error: *lost}
+			return nil, &requestError{error: *readErr}
 		}
 		if req = rewind(req); req == nil {
-			return nil, &requestError{error: *lost, isUnsent: true}
+			return nil, &requestError{error: *readErr, isUnsent: true}
 		}
 	}
 }
 
-// requestError is why a request has failed. Every error of RoundTrip is one, so that it hides any that it wraps: the cause of a cancelled context can be
-// the error of another request.
+// A requestError records why a request failed, and whether it was sent. RoundTrip wraps every error
+// in one, so that IsUnsent never finds the requestError of another request further down the chain.
+// Such an error can be the cause of a canceled context.
 type requestError struct {
 	error
 	isUnsent bool
@@ -156,13 +243,14 @@ type requestError struct {
 
 func (e *requestError) Unwrap() error { return e.error }
 
-// IsUnsent reports whether a request has failed before it reached the agent.
+// IsUnsent reports whether err comes from a request that failed before it reached the agent.
 func IsUnsent(err error) bool {
 	var failed *requestError
 	return errors.As(err, &failed) && failed.isUnsent
 }
 
-// rewind returns a request whose body is read from its beginning again, or nil if the body can be read only once.
+// rewind returns a request like req whose body starts from the beginning again. It returns nil if
+// the body cannot be read a second time.
 func rewind(req *http.Request) *http.Request {
 	if req.Body == nil {
 		return req
@@ -170,14 +258,16 @@ func rewind(req *http.Request) *http.Request {
 	if req.GetBody == nil {
 		return nil
 	}
-	copied, err := *req, error(nil)
+	copied := *req
+	var err error
 	if copied.Body, err = req.GetBody(); err != nil {
 		return nil
 	}
 	return &copied
 }
 
-// agent returns the agent that a request is for.
+// agent returns the agent for key, and creates it if necessary. Whenever it creates one, it forgets
+// the agents that have had no request for a minute.
 func (p *Pool) agent(key agentKey, address *url.URL) *agent {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,13 +289,14 @@ func (p *Pool) agent(key agentKey, address *url.URL) *agent {
 	return a
 }
 
-// Close closes the connections that carry no request, and from then on each after its request. None is made any more.
+// Close closes the idle connections and stops the Pool from opening new ones. Connections that are
+// in use are closed when their requests end.
 func (p *Pool) Close() {
-	p.close()
+	p.cancel()
 	p.CloseIdleConnections()
 }
 
-// CloseIdleConnections closes the connections that carry no request.
+// CloseIdleConnections closes the connections that no request is using.
 func (p *Pool) CloseIdleConnections() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,14 +311,16 @@ func (p *Pool) CloseIdleConnections() {
 	}
 }
 
-// Memory connects to agents in memory, and with next to all others. It is nil in a program without such agents.
+// Memory holds a function that wraps a dialer so that it can also reach in-memory agents. The
+// wrapper passes all other addresses to next. Memory holds nil in programs without such agents.
 var Memory atomic.Pointer[func(next Dial) Dial]
 
 // Dial is the type of net.Dialer.DialContext.
 type Dial = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// IsLost reports whether a connection ended. A TLS alert does not count, except for what is left of a refusal that
-// the agent could not write to its end.
+// IsLost reports whether err means that an established connection was closed or reset. Dial errors
+// and TLS alerts do not count. The exception is "bad record MAC", which occurs when an agent closes
+// the connection partway through writing its refusal.
 func IsLost(err error) bool {
 	var op *net.OpError
 	if errors.As(err, &op) {
@@ -237,5 +330,6 @@ func IsLost(err error) bool {
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// ProbeHeader is the header of the requests that a Client sends on its own behalf.
+// ProbeHeader is the header that marks a probe, which is a request that a Client sends on its own
+// behalf.
 const ProbeHeader = "X-Nomad-Go-Check"

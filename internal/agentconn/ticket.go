@@ -5,24 +5,30 @@ import (
 	"sync/atomic"
 )
 
-// Ticket says how a request waits for a connection, and can take the request out of the queue.
+// A Ticket controls how a request waits for a connection. It also lets the caller withdraw the
+// request while it is waiting.
 type Ticket struct {
-	// ServerName says whose certificate the agent has, such as server.eu.nomad.
+	// ServerName is the name that the agent's certificate must have, such as server.eu.nomad.
 	ServerName string
 
-	// HasAlternative says that another agent can have the request, so that a full agent is given up after a second.
+	// HasAlternative indicates that the request can go to another agent instead. Such a request
+	// gives up on a full agent after maxWaitAlternative.
 	HasAlternative bool
 
-	// FailsFast gives up an agent that closes each new connection without a word, as a load balancer without a server does too.
+	// FailsFast makes the request give up after maxWaitFailFast if new connections are closed
+	// without a response. The cause may be a full agent, but also a load balancer without a
+	// backend.
 	FailsFast bool
 
-	// SkipsQueue gives the request a connection of its own if all others are in use. A full agent is given up after a second.
+	// SkipsQueue gives the request a separate connection if all others are in use. Such a request
+	// gives up on a full agent after maxWaitAlternative.
 	SkipsQueue bool
 
 	state atomic.Int32
 }
 
-// These are the states of a Ticket. It never goes back to an earlier one.
+// A Ticket goes from unused to queued, and then to either sent or withdrawn. It never returns to an
+// earlier state.
 const (
 	unused = iota
 	queued
@@ -32,12 +38,12 @@ const (
 
 type ticketKey struct{}
 
-// WithTicket returns the context for a request with a Ticket.
+// WithTicket returns a copy of ctx that carries t.
 func WithTicket(ctx context.Context, t *Ticket) context.Context {
 	return context.WithValue(ctx, ticketKey{}, t)
 }
 
-// ticketOf returns the Ticket of a request, or a new one.
+// ticketOf returns the Ticket that ctx carries, or a new Ticket if there is none.
 func ticketOf(ctx context.Context) *Ticket {
 	if t, ok := ctx.Value(ticketKey{}).(*Ticket); ok {
 		return t
@@ -45,13 +51,16 @@ func ticketOf(ctx context.Context) *Ticket {
 	return new(Ticket)
 }
 
-// Withdraw reports whether the request is still waiting for a connection. If so, it will not be sent, and the caller has to end its context.
+// Withdraw withdraws the request if it is still waiting for a connection, and reports whether it
+// did. A withdrawn request is never sent. The caller must then cancel the request's context to make
+// RoundTrip return.
 func (t *Ticket) Withdraw() bool { return t.state.CompareAndSwap(queued, withdrawn) }
 
-// HasReachedPool reports whether a Pool has got the request.
+// HasReachedPool reports whether the request has been passed to Pool.RoundTrip.
 func (t *Ticket) HasReachedPool() bool { return t.state.Load() != unused }
 
-// use reports whether the request may be sent.
-func (t *Ticket) use() bool {
+// markSent marks the request as sent, so that it can no longer be withdrawn. It returns false if
+// the request has already been withdrawn.
+func (t *Ticket) markSent() bool {
 	return t.state.CompareAndSwap(queued, sent) || t.state.Load() == sent
 }

@@ -9,32 +9,38 @@ import (
 	"strings"
 )
 
-// tlsConfigs returns the TLS configurations for the agent and for a proxy on the way there.
+// tlsConfigs returns the TLS configurations for connecting to the agent and to an HTTPS proxy.
 func (a *agent) tlsConfigs() (agent, proxy *tls.Config) {
-	agent = a.pool.tls(a.name)
+	agent = a.pool.tlsConfig(a.serverName)
 	proxy = agent.Clone()
 	if agent.ServerName == "" {
 		agent.ServerName = hostname(a.addr)
 	}
 	region, isClient := strings.CutPrefix(agent.ServerName, "client.")
 	if isClient && strings.HasSuffix(region, ".nomad") && !agent.InsecureSkipVerify && agent.VerifyConnection == nil {
-		acceptServer(agent, "server."+region)
+		acceptServerCertificate(agent, "server."+region)
 	}
 	return agent, proxy
 }
 
-// hostname returns the host of an address as a certificate names it, which is without the zone of an IPv6 address.
+// hostname returns the host part of addr as it appears in a certificate, that is, without an IPv6
+// zone.
 func hostname(addr string) string {
 	host, _, _ := net.SplitHostPort(addr)
 	host, _, _ = strings.Cut(host, "%")
 	return host
 }
 
-// acceptServer makes a configuration accept the certificate of a server where the certificate of a client is expected: Nomad trusts servers more.
-func acceptServer(config *tls.Config, server string) {
-	config.InsecureSkipVerify = true // VerifyConnection does the same, with two names
+// acceptServerCertificate changes config, which expects the certificate of a client agent, so that
+// it also accepts a certificate for the name server. This is safe because Nomad trusts servers more
+// than client agents.
+func acceptServerCertificate(config *tls.Config, server string) {
+	// The built-in verification supports only one name. VerifyConnection replaces it, and tries
+	// both names.
+	config.InsecureSkipVerify = true
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		certs, options := state.PeerCertificates, x509.VerifyOptions{Roots: config.RootCAs, Intermediates: x509.NewCertPool()}
+		certs := state.PeerCertificates
+		options := x509.VerifyOptions{Roots: config.RootCAs, Intermediates: x509.NewCertPool()}
 		for _, cert := range certs[1:] {
 			options.Intermediates.AddCert(cert)
 		}
@@ -48,19 +54,20 @@ func acceptServer(config *tls.Config, server string) {
 	}
 }
 
-// encrypt makes the TLS handshake on the socket.
-func (c *conn) encrypt(ctx context.Context, config *tls.Config) error {
+// handshake performs the TLS handshake on the socket, and switches c to the encrypted connection.
+func (c *conn) handshake(ctx context.Context, config *tls.Config) error {
 	encrypted := tls.Client(c.socket, config)
 	err := encrypted.HandshakeContext(ctx)
 	switch {
 	case ctx.Err() != nil:
 		return &net.OpError{Op: "dial", Net: "tcp", Addr: c.RemoteAddr(), Err: fmt.Errorf("no TLS handshake: %w", context.Cause(ctx))}
 	case c.isRefusal(err):
-		return c.agent.refused(false)
+		return c.agent.recordRefusal(false)
 	case err != nil:
 		return err
 	}
 	state := encrypted.ConnectionState()
-	c.Conn, c.tls = encrypted, &state
+	c.Conn = encrypted
+	c.tlsState = &state
 	return nil
 }
