@@ -26,7 +26,7 @@ const (
 type permission int
 
 const (
-	free permission = iota // no token is looked at
+	noPermission permission = iota // no token is looked at
 	agentRead
 	agentWrite
 	nodeRead
@@ -44,7 +44,7 @@ var permissions = map[string][]permission{
 }
 
 // builtin maps the predefined tokens to their rights.
-var builtin = map[string][]string{
+var predefinedTokens = map[string][]string{
 	"":              nil, // the anonymous token
 	ManagementToken: {"management"},
 	AgentReadToken:  {"agent:read"},
@@ -62,7 +62,7 @@ var isUUID = regexp.MustCompile(`(?i)^[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4
 //
 // Token panics if a right is unknown, or if the secret is neither empty nor a UUID.
 func Token(secret string, rights ...string) AgentOption {
-	demand(secret == "" || isUUID.MatchString(secret), "Token: want a UUID or nothing")
+	panicUnless(secret == "" || isUUID.MatchString(secret), "Token: want a UUID or nothing")
 	checkRights("Token", rights)
 	return agentOption(func(s *spec) {
 		s.tokens = maps.Clone(s.tokens)
@@ -76,7 +76,7 @@ func Token(secret string, rights ...string) AgentOption {
 // checkRights panics if a right is unknown.
 func checkRights(caller string, rights []string) {
 	for _, right := range rights {
-		demand(permissions[right] != nil, "%s: right %q: want one of %q", caller, right, sortedKeys(permissions))
+		panicUnless(permissions[right] != nil, "%s: right %q: want one of %q", caller, right, sortedKeys(permissions))
 	}
 }
 
@@ -98,7 +98,7 @@ func (a *machine) rightsOf(token string) (rights []string, known bool) {
 		return rights, known
 	}
 	if rights, known = a.tokens[token]; !known {
-		rights, known = builtin[token]
+		rights, known = predefinedTokens[token]
 	}
 	return rights, known
 }
@@ -110,7 +110,7 @@ func (a *machine) hasExpired(token string) bool {
 }
 
 func (a *machine) checkToken(r *http.Request, need permission) tokenStatus {
-	if !a.acls || need == free {
+	if !a.acls || need == noPermission {
 		return allowed
 	}
 	token := strings.ToLower(tokenOf(r))
@@ -135,39 +135,39 @@ func (a *machine) checkToken(r *http.Request, need permission) tokenStatus {
 }
 
 // check is how an endpoint checks a token. The kinds differ in their responses to an invalid token.
-type check int
+type authStyle int
 
 const (
-	resolved    check = iota // self, host, reload
-	helped                   // force-leave, schedulers, keyring: on servers only
-	local                    // servers: on clients only
-	remoteCheck              // members, pprof, nodes
-	streamed                 // monitor, monitor/export
+	resolveError500 authStyle = iota // self, host, reload
+	reason403                        // force-leave, schedulers, keyring: on servers only
+	rpcError500                      // servers: on clients only
+	denied403                        // members, pprof, nodes
+	emptyStream200                   // monitor, monitor/export
 )
 
 // authorize returns the error response to a request without the required permission, or nil.
 //
 // Messages and statuses are the same as in the recordings. Agents of version 1 in client mode were not recorded; they
 // respond as version 2 does.
-func (a *machine) authorize(r *http.Request, how check, need permission) error {
-	v := a.checkToken(r, need)
+func (a *machine) authorize(r *http.Request, how authStyle, need permission) error {
+	status := a.checkToken(r, need)
 	switch {
-	case v == allowed:
+	case status == allowed:
 		return nil
-	case v == denied, how == remoteCheck:
-		return refusef(403, permissionDenied)
-	case how == streamed && (a.server || !a.isMine(r)):
-		return errEnded
+	case status == denied, how == denied403:
+		return errorf(403, permissionDenied)
+	case how == emptyStream200 && (a.server || !a.wantsOwnLog(r)):
+		return errEmptyStream
 	case !a.server:
-		return clientRefusal(how, v)
+		return clientTokenError(how, status)
 	case !a.atLeast(1, 11, 1):
-		return oldRefusal(r, how, v)
-	case v == unknown:
-		return refusef(403, permissionDenied)
-	case how == resolved:
-		return refusef(500, "%s or invalid workload identity: %s", tokenNotFound, v.reason())
+		return oldServerTokenError(r, how, status)
+	case status == unknown:
+		return errorf(403, permissionDenied)
+	case how == resolveError500:
+		return errorf(500, "%s or invalid workload identity: %s", tokenNotFound, status.reason())
 	default:
-		return refusef(403, "%s", v.reason())
+		return errorf(403, "%s", status.reason())
 	}
 }
 
@@ -180,41 +180,41 @@ func (v tokenStatus) reason() string {
 }
 
 // isMine reports whether an agent in client mode streams its own log, and not the log of another node.
-func (a *machine) isMine(r *http.Request) bool {
+func (a *machine) wantsOwnLog(r *http.Request) bool {
 	id := r.URL.Query().Get("node_id")
 	return id == "" || id == a.node
 }
 
 // clientRefusal is the error response of an agent in client mode. A server looks up its tokens.
-func clientRefusal(how check, v tokenStatus) error {
+func clientTokenError(how authStyle, status tokenStatus) error {
 	switch {
-	case v == unknown && how == streamed:
-		return refusef(403, "rpc error: %s", permissionDenied)
-	case v == unknown:
-		return refusef(403, permissionDenied)
-	case how == streamed:
-		return refusef(403, "rpc error: %s", v.reason())
-	case how == resolved:
-		return refusef(500, "failed to resolve ACL token: rpc error: %s", v.reason())
+	case status == unknown && how == emptyStream200:
+		return errorf(403, "rpc error: %s", permissionDenied)
+	case status == unknown:
+		return errorf(403, permissionDenied)
+	case how == emptyStream200:
+		return errorf(403, "rpc error: %s", status.reason())
+	case how == resolveError500:
+		return errorf(500, "failed to resolve ACL token: rpc error: %s", status.reason())
 	default:
-		return refusef(500, "rpc error: %s", v.reason())
+		return errorf(500, "rpc error: %s", status.reason())
 	}
 }
 
 // oldRefusal is the error response of servers before 1.11.1.
-func oldRefusal(r *http.Request, how check, v tokenStatus) error {
+func oldServerTokenError(r *http.Request, how authStyle, status tokenStatus) error {
 	switch {
-	case v == unknown && how == helped && strings.HasPrefix(r.URL.Path, "/v1/agent/schedulers"):
-		return refusef(500, tokenNotFound)
-	case v == unknown:
-		return refusef(403, tokenNotFound)
+	case status == unknown && how == reason403 && strings.HasPrefix(r.URL.Path, "/v1/agent/schedulers"):
+		return errorf(500, tokenNotFound)
+	case status == unknown:
+		return errorf(403, tokenNotFound)
 	}
 	reason := badUUID
-	if v == expired {
+	if status == expired {
 		reason = tokenExpired
 	}
-	if how == resolved {
-		return refusef(500, "failed to resolve ACL token: %s", reason)
+	if how == resolveError500 {
+		return errorf(500, "failed to resolve ACL token: %s", reason)
 	}
-	return refusef(500, "%s", reason)
+	return errorf(500, "%s", reason)
 }

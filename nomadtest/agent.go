@@ -53,7 +53,7 @@ func newAgent(name string, s spec, clients *clients, memory bool) *Agent {
 		a.node = idOf("client", name, s.region)
 	}
 	a.http, a.rpc, a.serf = takePort(), takePort(), takePort()
-	a.live()
+	a.markRunning()
 	return a
 }
 
@@ -81,7 +81,9 @@ func (a *Agent) Running() bool {
 }
 
 // Client returns a new Client for the agent. See Cluster.Client.
-func (a *Agent) Client(opts ...nomad.Option) *nomad.Client { return a.clients.of(&a.identity, opts) }
+func (a *Agent) Client(opts ...nomad.Option) *nomad.Client {
+	return a.clients.create(&a.identity, opts)
+}
 
 // ServerID returns a server's ID, which is also the "id" tag of its member. It is empty if the agent is not a server.
 func (a *Agent) ServerID() string { return a.id }
@@ -108,7 +110,7 @@ func (a *Agent) SetTag(name, value string) {
 func (a *Agent) TakeLead() bool {
 	mu.Lock()
 	defer mu.Unlock()
-	return a.server && a.running && a.pool.transfer(&a.machine)
+	return a.server && a.running && a.pool.transferLeadership(&a.machine)
 }
 
 // ServeHTTP handles a request to the agent. The agent's listener calls it, and tests can call it directly to bypass the network.
@@ -137,14 +139,14 @@ func (a *Agent) respond(w http.ResponseWriter, r *http.Request) {
 		node.ServeHTTP(w, r)
 		return
 	}
-	a.answer(w, r)
+	a.serveEndpoint(w, r)
 }
 
 // serveWith records and logs a request, and takes it through the faults to its handler.
 func (a *Agent) serveWith(w http.ResponseWriter, r *http.Request, handler http.HandlerFunc) {
-	r, end := a.mustRun(r)
+	r, end := a.beginRequest(r)
 	defer end()
-	recorder := a.remember(w, r)
+	recorder := a.recordRequest(w, r)
 	defer a.logRequest(r, time.Now())
 	complete := false // it stays false when the handler panics to break the connection
 	defer func() { recorder.end(complete) }()

@@ -106,7 +106,7 @@ func (a *authority) files() nomad.TLS {
 func (a *authority) write() {
 	for name, content := range map[string][]byte{"ca.pem": a.client.CAPEM, "client.pem": a.client.CertPEM, "client-key.pem": []byte(a.client.KeyPEM.Reveal())} {
 		err := os.WriteFile(filepath.Join(a.folder, name), content, 0o600)
-		demand(err == nil, "%v", err)
+		panicUnless(err == nil, "%v", err)
 	}
 }
 

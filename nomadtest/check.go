@@ -17,7 +17,7 @@ func must[T any](value T, err error) T {
 }
 
 // demand panics with a message unless ok is true. It checks what callers of the package pass.
-func demand(ok bool, format string, args ...any) {
+func panicUnless(ok bool, format string, args ...any) {
 	if !ok {
 		panic(fmt.Sprintf("nomadtest: "+format, args...))
 	}

@@ -10,10 +10,10 @@ import (
 type clients struct {
 	authority func() *authority
 
-	mu     sync.Mutex
-	issued *authority // once authority was called
-	made   []*nomad.Client
-	closed bool
+	mu      sync.Mutex
+	issued  *authority // once authority was called
+	created []*nomad.Client
+	closed  bool
 }
 
 func newClients() *clients {
@@ -29,7 +29,7 @@ func newClients() *clients {
 }
 
 // of returns a new client of an agent.
-func (c *clients) of(agent *identity, opts []nomad.Option) *nomad.Client {
+func (c *clients) create(agent *identity, opts []nomad.Option) *nomad.Client {
 	c.mustBeOpen()
 	var ca *authority
 	if agent.tls {
@@ -38,12 +38,12 @@ func (c *clients) of(agent *identity, opts []nomad.Option) *nomad.Client {
 	client := must(agent.newClient(ca, opts))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.made = append(c.made, client)
+	c.created = append(c.created, client)
 	return client
 }
 
 // mustBeOpen panics after close, because close could no longer release new resources.
-func (c *clients) mustBeOpen() { demand(!c.isClosed(), "the cluster is closed") }
+func (c *clients) mustBeOpen() { panicUnless(!c.isClosed(), "the cluster is closed") }
 
 func (c *clients) isClosed() bool {
 	c.mu.Lock()
@@ -55,8 +55,8 @@ func (c *clients) isClosed() bool {
 func (c *clients) close() (finish func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	made, issued := c.made, c.issued
-	c.made, c.closed = nil, true
+	made, issued := c.created, c.issued
+	c.created, c.closed = nil, true
 	return func() {
 		for _, client := range made {
 			client.Close()

@@ -59,14 +59,14 @@ func (c *Cluster) joinServers() {
 	pools := map[*pool]bool{}
 	for _, a := range c.agents {
 		if a.server {
-			a.pool.admit(&a.machine)
+			a.pool.addMember(&a.machine)
 			a.logMember("EventMemberJoin", &a.machine)
 		}
 	}
 	for _, a := range c.agents {
 		if a.server && !pools[a.pool] {
 			pools[a.pool] = true
-			a.pool.settle()
+			a.pool.updateRaft()
 		}
 		if a.client {
 			c.setFirstServers(a)
@@ -120,8 +120,8 @@ func (c *Cluster) add(name string, s spec) *Agent {
 	if twice, closed := c.find(name) != nil, c.clients.isClosed(); twice || closed {
 		a.releasePorts()
 		a.discard()
-		demand(!closed, "the cluster is closed")
-		demand(!twice, "there is an agent %q already", name)
+		panicUnless(!closed, "the cluster is closed")
+		panicUnless(!twice, "there is an agent %q already", name)
 	}
 	c.agents = append(c.agents, a)
 	registry[a.serfAddr()], registry[a.rpcAddr()] = &a.machine, &a.machine
@@ -144,9 +144,9 @@ func (c *Cluster) add(name string, s spec) *Agent {
 
 // setFirstServers sets the servers that a client knows at first: the ones of KnownServers, or the servers of its region.
 func (c *Cluster) setFirstServers(a *Agent) {
-	a.servers = a.known
+	a.servers = a.knownServers
 	for _, other := range c.agents {
-		if a.known == nil && other.server && other.running && other.region == a.region {
+		if a.knownServers == nil && other.server && other.running && other.region == a.region {
 			a.servers = append(a.servers, other.rpcAddr())
 		}
 	}
@@ -220,7 +220,7 @@ func (c *Cluster) Agents() []*Agent {
 // It returns nil if the region has no leader. It also returns nil if servers of another Cluster have joined the pool
 // and one of them is the leader. It panics for more than one region.
 func (c *Cluster) Leader(region ...string) *Agent {
-	demand(len(region) <= 1, "Leader(%q): want one region", region)
+	panicUnless(len(region) <= 1, "Leader(%q): want one region", region)
 	name := "global"
 	if len(region) > 0 {
 		name = region[0]
@@ -255,7 +255,7 @@ func (c *Cluster) Client(name string, opts ...nomad.Option) *nomad.Client {
 // It panics if a right is unknown, or if no agent has ACLs.
 func (c *Cluster) AddToken(rights ...string) (secret string) {
 	checkRights("AddToken", rights)
-	demand(slices.ContainsFunc(c.Agents(), func(a *Agent) bool { return a.acls }), "AddToken: no agent has ACLs")
+	panicUnless(slices.ContainsFunc(c.Agents(), func(a *Agent) bool { return a.acls }), "AddToken: no agent has ACLs")
 	secret = idOf("token", rand.Text())
 	c.tokens.Store(secret, slices.Clone(rights))
 	return secret
@@ -273,9 +273,9 @@ func (c *Cluster) RevokeToken(secret string) { c.changeToken("RevokeToken", secr
 func (c *Cluster) ExpireToken(secret string) { c.changeToken("ExpireToken", secret, expired) }
 
 func (c *Cluster) changeToken(caller, secret string, change any) {
-	demand(secret != "", "%s: the secret is empty", caller)
+	panicUnless(secret != "", "%s: the secret is empty", caller)
 	secret = strings.ToLower(secret)
-	demand(slices.ContainsFunc(c.Agents(), func(a *Agent) bool {
+	panicUnless(slices.ContainsFunc(c.Agents(), func(a *Agent) bool {
 		_, known := a.rightsOf(secret)
 		return a.acls && known
 	}), "%s: no agent has this token", caller)
@@ -314,7 +314,7 @@ func (c *Cluster) Close() {
 		a.releasePorts()
 		a.closed = true
 		if a.running {
-			a.die()
+			a.markStopped()
 		}
 	}
 	c.failInOtherPools()
@@ -337,7 +337,7 @@ func (c *Cluster) failInOtherPools() {
 	}
 	for _, a := range c.agents {
 		if a.server && shared[a.pool] && a.pool.isAlive(a.fullName()) {
-			a.pool.set(a.fullName(), failed)
+			a.pool.setStatus(a.fullName(), failed)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func Error(meaning error, more ...error) *nomad.APIError {
 	var names []string
 	for _, f := range failures {
 		if slices.Contains(meanings, f.meaning) {
-			err := f.make()
+			err := f.apiError()
 			if !slices.ContainsFunc(meanings, func(m error) bool { return !errors.Is(err, m) }) {
 				return err
 			}
@@ -71,11 +71,11 @@ func Error(meaning error, more ...error) *nomad.APIError {
 }
 
 // make has a client call an agent that responds in this way.
-func (f failure) make() *nomad.APIError {
+func (f failure) apiError() *nomad.APIError {
 	client := must(nomad.NewClient(nomad.WithRetries(0), nomad.WithHTTPClient(&http.Client{Transport: f})))
 	err := f.call(context.Background(), client.Agent)
 	response, ok := errors.AsType[*nomad.APIError](err)
-	demand(ok && errors.Is(err, f.meaning), "%q became %v", f.meaning, err)
+	panicUnless(ok && errors.Is(err, f.meaning), "%q became %v", f.meaning, err)
 	return response
 }
 

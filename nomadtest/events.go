@@ -12,13 +12,13 @@ import (
 
 // Intervals of an event stream.
 const (
-	eventHeartbeat  = 30 * time.Second
-	tokenCheck      = time.Second      // Nomad ends the stream of a revoked token at once
-	eventWriteLimit = 40 * time.Second // since 1.11.2
+	eventHeartbeat     = 30 * time.Second
+	tokenCheckInterval = time.Second      // Nomad ends the stream of a revoked token at once
+	eventWriteTimeout  = 40 * time.Second // since 1.11.2
 
 	// Since 1.11.2 nothing closes a stream on purpose. With real delays it stays silent for this long.
-	refusedStream = 15 * time.Second
-	endedStream   = time.Minute
+	refusedStreamDelay = 15 * time.Second
+	endedStreamDelay   = time.Minute
 )
 
 // The reasons for which a server ends a stream, besides tokenExpired.
@@ -47,7 +47,7 @@ type subscription struct {
 func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	index, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("index"), "0"))
 	if err != nil {
-		return refusef(400, "Unable to parse index: %v", err)
+		return errorf(400, "Unable to parse index: %v", err)
 	}
 	topics, err := parseTopics(r.URL.Query()["topic"])
 	if err != nil {
@@ -57,11 +57,11 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	s := &subscription{topics: topics, need: rightForTopics(topics)}
+	s := &subscription{topics: topics, need: permissionForTopics(topics)}
 	var refused error
-	_, err = a.decide(func(a *machine, r *http.Request) (any, error) {
+	_, err = a.callLocked(func(a *machine, r *http.Request) (any, error) {
 		return callServer(a, func(server *machine) (any, error) {
-			_, refused = inRegion(server, q.region, func(server *machine) (any, error) {
+			_, refused = callInRegion(server, q.region, func(server *machine) (any, error) {
 				s.begin(server, uint64(index), r.URL.Query().Get("namespace"))
 				return nil, nil
 			})
@@ -89,7 +89,7 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	http.NewResponseController(w).Flush()
 	if refused != nil {
 		if a.realDelays {
-			pause(r, refusedStream)
+			pause(r, refusedStreamDelay)
 		}
 		return nil
 	}
@@ -98,7 +98,7 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	case !startsEarly:
 		fmt.Fprint(w, reason)
 	case reason != "" && a.realDelays && !s.isRestored():
-		pause(r, endedStream)
+		pause(r, endedStreamDelay)
 	}
 	return nil
 }
@@ -108,12 +108,12 @@ func (a *machine) sendEvents(w http.ResponseWriter, r *http.Request, s *subscrip
 	stream := http.NewResponseController(w)
 	send := func(line any) bool {
 		if a.atLeast(1, 11, 2) {
-			stream.SetWriteDeadline(time.Now().Add(eventWriteLimit))
+			stream.SetWriteDeadline(time.Now().Add(eventWriteTimeout))
 		}
 		_, err := w.Write(append(must(encoded(line, "")), '\n'))
 		return err == nil && stream.Flush() == nil
 	}
-	checks := time.NewTicker(tokenCheck)
+	checks := time.NewTicker(tokenCheckInterval)
 	defer checks.Stop()
 	nextHeartbeat := time.Now()
 	for {
@@ -159,7 +159,7 @@ func parseTopics(values []string) (map[string][]string, error) {
 	for _, value := range values {
 		topic, key, hasKey := strings.Cut(value, ":")
 		if strings.Contains(key, ":") {
-			return nil, refusef(400, "Invalid topic query: %s has more than one colon", value)
+			return nil, errorf(400, "Invalid topic query: %s has more than one colon", value)
 		}
 		if !hasKey {
 			key = "*"
@@ -170,7 +170,7 @@ func parseTopics(values []string) (map[string][]string, error) {
 }
 
 // rightForTopics returns what a token needs for the topics of an event stream. Tokens here have no rights for jobs.
-func rightForTopics(topics map[string][]string) permission {
+func permissionForTopics(topics map[string][]string) permission {
 	if len(topics) == 1 && topics["Node"] != nil {
 		return nodeRead
 	}

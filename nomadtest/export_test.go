@@ -16,7 +16,7 @@ func (a *Agent) Listeners() int {
 func (a *Agent) Elapse(d time.Duration) {
 	mu.Lock()
 	defer mu.Unlock()
-	a.ahead += d
+	a.clockOffset += d
 }
 
 // Identify changes the IDs of an agent.
@@ -33,7 +33,7 @@ func (a *Agent) Identify(server, node string) {
 func (a *Agent) BeatByTheClock() {
 	mu.Lock()
 	defer mu.Unlock()
-	a.slowBeat = true
+	a.strictHeartbeat = true
 }
 
 // EndpointNames are the endpoints that On accepts.

@@ -20,14 +20,14 @@ type Fault func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc)
 
 // Injection is a fault that was injected into an agent.
 type Injection struct {
-	among     *faults
+	owner     *faults
 	fault     Fault
 	endpoints []string
-	left      int           // remaining requests, -1 for no limit
-	lasts     time.Duration // 0 for no limit
+	remaining int           // remaining requests, -1 for no limit
+	duration  time.Duration // 0 for no limit
 	until     time.Time     // zero for no limit
 	share     float64       // of the matching requests, 0 to 1
-	due       float64       // fraction of a hit carried over from earlier requests
+	carry     float64       // fraction of a hit carried over from earlier requests
 	hits      int
 }
 
@@ -62,21 +62,21 @@ func checkEndpoint(endpoint string) {
 
 // Times limits a fault to the next n requests that it applies to. It panics if n is less than 1.
 func Times(n int) FaultOption {
-	demand(n >= 1, "Times(%d): want 1 or more", n)
-	return func(i *Injection) { i.left = n }
+	panicUnless(n >= 1, "Times(%d): want 1 or more", n)
+	return func(i *Injection) { i.remaining = n }
 }
 
 // For ends a fault after d, measured from Inject.
 func For(d time.Duration) FaultOption {
-	demand(d > 0, "For(%v): want more than 0", d)
-	return func(i *Injection) { i.lasts = d }
+	panicUnless(d > 0, "For(%v): want more than 0", d)
+	return func(i *Injection) { i.duration = d }
 }
 
 // Share applies a fault to a share of the requests, evenly spread.
 //
 // With 0.25, the fault applies to every fourth request, beginning with the fourth.
 func Share(share float64) FaultOption {
-	demand(share > 0 && share <= 1, "Share(%v): want more than 0, and at most 1", share)
+	panicUnless(share > 0 && share <= 1, "Share(%v): want more than 0, and at most 1", share)
 	return func(i *Injection) { i.share = share }
 }
 
@@ -95,14 +95,14 @@ type faults struct {
 //
 // The probes that a Client sends by itself meet only faults without Times and Share, and are not counted.
 func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
-	demand(f != nil, "Inject: the fault is nil")
-	i := &Injection{among: all, fault: f, left: -1, share: 1}
+	panicUnless(f != nil, "Inject: the fault is nil")
+	i := &Injection{owner: all, fault: f, remaining: -1, share: 1}
 	for n, opt := range opts {
-		demand(opt != nil, "Inject: option %d is nil", n+1)
+		panicUnless(opt != nil, "Inject: option %d is nil", n+1)
 		opt(i)
 	}
-	if i.lasts > 0 {
-		i.until = time.Now().Add(i.lasts)
+	if i.duration > 0 {
+		i.until = time.Now().Add(i.duration)
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -112,9 +112,9 @@ func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
 
 // Remove removes the fault from the agent. It does not affect requests that are already being handled.
 func (i *Injection) Remove() {
-	i.among.mu.Lock()
-	defer i.among.mu.Unlock()
-	i.among.injections = slices.DeleteFunc(slices.Clone(i.among.injections), func(other *Injection) bool { return other == i })
+	i.owner.mu.Lock()
+	defer i.owner.mu.Unlock()
+	i.owner.injections = slices.DeleteFunc(slices.Clone(i.owner.injections), func(other *Injection) bool { return other == i })
 }
 
 // Format prints how many requests the fault was applied to, for every verb.
@@ -124,8 +124,8 @@ func (i *Injection) Format(f fmt.State, _ rune) {
 
 // Hits returns how many requests the fault was applied to.
 func (i *Injection) Hits() int {
-	i.among.mu.Lock()
-	defer i.among.mu.Unlock()
+	i.owner.mu.Lock()
+	defer i.owner.mu.Unlock()
 	return i.hits
 }
 
@@ -138,20 +138,20 @@ func (all *faults) isInjectedFor(path string) bool {
 
 // hit reports whether the fault applies to a request, and counts it if so.
 func (i *Injection) hit(r *http.Request) bool {
-	isOver := i.left == 0 || !i.until.IsZero() && !time.Now().Before(i.until)
+	isOver := i.remaining == 0 || !i.until.IsZero() && !time.Now().Before(i.until)
 	if isOver || !i.appliesTo(r.URL.Path) {
 		return false
 	}
 	if isProbe(r) {
-		return i.left < 0 && i.share == 1 // it meets only the faults that all requests meet
+		return i.remaining < 0 && i.share == 1 // it meets only the faults that all requests meet
 	}
-	i.due += i.share
-	if i.due < 1-1e-9 { // ten times 0.1 is slightly less than 1
+	i.carry += i.share
+	if i.carry < 1-1e-9 { // ten times 0.1 is slightly less than 1
 		return false
 	}
-	i.due--
+	i.carry--
 	i.hits++
-	i.left = max(i.left-1, -1)
+	i.remaining = max(i.remaining-1, -1)
 	return true
 }
 
@@ -181,14 +181,14 @@ func (all *faults) applyNext(injections []*Injection, w http.ResponseWriter, r *
 		return
 	}
 	if r, ok := w.(*recorder); ok { // no earlier fault has wrapped the writer
-		r.fault()
+		r.markFault()
 	}
 	injections[at].fault(w, r, func(w http.ResponseWriter, r *http.Request) { all.applyNext(injections[at+1:], w, r, next) })
 }
 
 // Delay delays the response by d.
 func Delay(d time.Duration) Fault {
-	demand(d >= 0, "Delay(%v): want 0 or more", d)
+	panicUnless(d >= 0, "Delay(%v): want 0 or more", d)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 		pause(r, d)
 		next(w, r)
@@ -201,7 +201,7 @@ func Delay(d time.Duration) Fault {
 //	jobs := `[{"ID": "web", "Status": "running"}]`
 //	agent.Inject(nomadtest.Status(200, jobs), nomadtest.On("/v1/jobs"))
 func Status(status int, body string) Fault {
-	demand(status >= 200 && status <= 599, "Status(%d): want 200 to 599", status)
+	panicUnless(status >= 200 && status <= 599, "Status(%d): want 200 to 599", status)
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 		contentType := "text/plain; charset=utf-8"
 		if status == http.StatusOK {
@@ -268,14 +268,14 @@ func stall(_ http.ResponseWriter, r *http.Request) {
 
 // Drip sends the body n bytes at a time, with a pause after each chunk.
 func Drip(n int, every time.Duration) Fault {
-	demand(n >= 1 && every >= 0, "Drip(%d, %v): want 1 byte or more, and 0 or more", n, every)
+	panicUnless(n >= 1 && every >= 0, "Drip(%d, %v): want 1 byte or more, and 0 or more", n, every)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-		next(&dripper{through: through{w}, r: r, n: n, every: every}, r)
+		next(&dripper{wrappedWriter: wrappedWriter{w}, r: r, n: n, every: every}, r)
 	}
 }
 
 type dripper struct {
-	through
+	wrappedWriter
 	r     *http.Request
 	n     int
 	every time.Duration
@@ -296,9 +296,9 @@ func (d *dripper) Write(p []byte) (written int, err error) {
 
 // cut passes on the headers and n bytes of the body, and then calls end, which does not return.
 func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault {
-	demand(n >= 0, "%s(%d): want 0 or more", name, n)
+	panicUnless(n >= 0, "%s(%d): want 0 or more", name, n)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-		c := &cutter{through: through{w}, left: n, end: func() {
+		c := &cutter{wrappedWriter: wrappedWriter{w}, remaining: n, end: func() {
 			http.NewResponseController(w).Flush()
 			end(w, r)
 		}}
@@ -309,15 +309,15 @@ func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault
 
 // cutter holds back the last byte written to it, so that a response is never complete.
 type cutter struct {
-	through
-	left int
-	held []byte
-	over bool
-	end  func()
+	wrappedWriter
+	remaining int
+	held      []byte
+	finished  bool
+	end       func()
 }
 
 func (c *cutter) Write(p []byte) (int, error) {
-	if c.over {
+	if c.finished {
 		return 0, net.ErrClosed
 	}
 	if len(p) == 0 {
@@ -326,18 +326,18 @@ func (c *cutter) Write(p []byte) (int, error) {
 	given := append(c.held, p...)
 	c.held = slices.Clone(given[len(given)-1:])
 	given = given[:len(given)-1]
-	if len(given) >= c.left {
-		c.ResponseWriter.Write(given[:c.left])
+	if len(given) >= c.remaining {
+		c.ResponseWriter.Write(given[:c.remaining])
 		c.finish()
 	}
-	c.left -= len(given)
+	c.remaining -= len(given)
 	c.ResponseWriter.Write(given)
 	return len(p), nil
 }
 
 func (c *cutter) finish() {
-	if !c.over {
-		c.over = true
+	if !c.finished {
+		c.finished = true
 		c.end()
 	}
 }

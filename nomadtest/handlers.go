@@ -36,7 +36,7 @@ func (a *machine) serveMembers(r *http.Request) (any, error) {
 		a.heartbeat()
 	}
 	return callServer(a, func(server *machine) (any, error) {
-		if err := a.authorize(r, remoteCheck, nodeRead); err != nil {
+		if err := a.authorize(r, denied403, nodeRead); err != nil {
 			return nil, err
 		}
 		members := []memberJSON{}
@@ -50,7 +50,7 @@ func (a *machine) serveMembers(r *http.Request) (any, error) {
 // json returns a member as an agent reports it. An agent never reports itself as leaving.
 func (m *member) json(observer *machine) memberJSON {
 	addr, status := "127.0.0.1", m.status
-	if m.agent == observer && m.present() {
+	if m.agent == observer && m.isRunning() {
 		status = alive
 	}
 	return memberJSON{
@@ -61,7 +61,7 @@ func (m *member) json(observer *machine) memberJSON {
 
 func (a *machine) serveServers(r *http.Request) (any, error) {
 	if !isWrite(r) {
-		if err := a.authorize(r, local, agentRead); err != nil {
+		if err := a.authorize(r, rpcError500, agentRead); err != nil {
 			return nil, err
 		}
 		a.heartbeat()
@@ -69,13 +69,13 @@ func (a *machine) serveServers(r *http.Request) (any, error) {
 	}
 	addresses := r.URL.Query()["address"]
 	if len(addresses) == 0 {
-		return nil, refusef(400, "missing server address")
+		return nil, errorf(400, "missing server address")
 	}
-	if err := a.authorize(r, local, agentWrite); err != nil {
+	if err := a.authorize(r, rpcError500, agentWrite); err != nil {
 		return nil, err
 	}
 	if err := a.setServers(addresses); err != nil {
-		return nil, refusef(400, "%s", err)
+		return nil, errorf(400, "%s", err)
 	}
 	return nil, nil
 }
@@ -83,7 +83,7 @@ func (a *machine) serveServers(r *http.Request) (any, error) {
 func (a *machine) serveJoin(r *http.Request) (any, error) {
 	addresses := r.URL.Query()["address"]
 	if len(addresses) == 0 {
-		return nil, refusef(400, "missing address to join")
+		return nil, errorf(400, "missing address to join")
 	}
 	joined, problem := a.join(addresses)
 	out := object{"error": problem, "num_joined": joined}
@@ -100,13 +100,13 @@ func (a *machine) serveForceLeave(r *http.Request) (any, error) {
 	query := r.URL.Query()
 	node := query.Get("node")
 	if node == "" {
-		return nil, refusef(400, "missing node to force leave")
+		return nil, errorf(400, "missing node to force leave")
 	}
 	prune := false
 	if query.Get("prune") != "" {
 		var err error
 		if prune, err = strconv.ParseBool(query.Get("prune")); err != nil {
-			return nil, refusef(400, "invalid prune value")
+			return nil, errorf(400, "invalid prune value")
 		}
 	}
 	a.pool.forceLeave(node, prune)
@@ -134,7 +134,7 @@ func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	healthy := map[string]map[string]any{} // with its keys in another order
 	for role, h := range roles {
 		if !h.OK {
-			return refusef(500, "%s", must(json.Marshal(roles)))
+			return errorf(500, "%s", must(json.Marshal(roles)))
 		}
 		healthy[role] = map[string]any{"message": h.Message, "ok": true}
 	}
@@ -162,7 +162,7 @@ func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
 		case role == "client":
 			roles[role] = roleHealth{true, "ok"}
 		default:
-			leader, err := callServer(a, func(server *machine) (string, error) { return consistently(server, q, leaderAddress) })
+			leader, err := callServer(a, func(server *machine) (string, error) { return callLeader(server, q, leaderAddress) })
 			if err != nil {
 				roles[role] = roleHealth{false, err.Error()}
 			} else if leader == "" {
@@ -184,11 +184,11 @@ func leaderAddress(server *machine) (string, error) {
 }
 
 func (a *machine) serveLeader(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) { return leaderAddress(server) })
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) { return leaderAddress(server) })
 }
 
 func (a *machine) servePeers(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		peers := []string{}
 		for _, m := range server.pool.voters(server.region) {
 			peers = append(peers, m.agent.rpcAddr())
@@ -201,39 +201,39 @@ func (a *machine) serveRegions(r *http.Request) (any, error) {
 	if _, err := a.parse(r); err != nil {
 		return nil, err
 	}
-	return callServer(a, func(server *machine) (any, error) { return regions(slices.Values(server.pool.up())), nil })
+	return callServer(a, func(server *machine) (any, error) { return regions(slices.Values(server.pool.runningMembers())), nil })
 }
 
 // streamHost handles host. It is called without the lock.
 func (a *machine) streamHost(w http.ResponseWriter, r *http.Request) error {
-	var complaint error
-	result, err := a.decide(func(a *machine, r *http.Request) (any, error) { return a.host(r, &complaint) }, r)
-	writeRefusal(w, complaint)
+	var queryErr error
+	result, err := a.callLocked(func(a *machine, r *http.Request) (any, error) { return a.host(r, &queryErr) }, r)
+	writeResponseError(w, queryErr)
 	if err == nil {
 		writeJSON(w, r, result)
 	}
 	return err
 }
 
-func (a *machine) host(r *http.Request, complaint *error) (any, error) {
-	if err := a.mayDebug(); err != nil {
+func (a *machine) host(r *http.Request, queryErr *error) (any, error) {
+	if err := a.checkDebugAllowed(); err != nil {
 		return nil, err
 	}
 	values := r.URL.Query()
-	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), each: (*machine).mayDebug}
+	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), check: (*machine).checkDebugAllowed}
 	switch {
 	case to.server != "" && to.node != "":
-		return nil, refusef(400, "Can only forward to either client node or server")
+		return nil, errorf(400, "Can only forward to either client node or server")
 	case to.server == "" && to.node == "":
 		return constant("host"), nil
 	}
 	q, err := a.parse(r)
-	to.region, *complaint = q.region, err
+	to.region, *queryErr = q.region, err
 	answer := func(id string) any { return object{"AgentID": id, "HostData": constant("host")} }
 	if a.isLocalNode(to.node) || a.isLocalNode(to.server) {
 		return answer(a.node), nil
 	}
-	found, err := callServer(a, func(server *machine) (*machine, error) { return server.reach(to) })
+	found, err := callServer(a, func(server *machine) (*machine, error) { return server.findTarget(to) })
 	if err != nil {
 		return nil, err
 	}
@@ -283,14 +283,14 @@ func (a *machine) serveSchedulersConfig(r *http.Request) (any, error) {
 	if isWrite(r) {
 		var change schedulersConfigJSON
 		if err := decodeBody(r, &change, "api.AgentSchedulerWorkerConfigRequest"); err != nil {
-			return nil, refusef(400, "Invalid request: %v", err)
+			return nil, errorf(400, "Invalid request: %v", err)
 		}
 		unknown := slices.ContainsFunc(change.EnabledSchedulers, func(name string) bool {
 			return !slices.Contains(newWorkers().enabled, name)
 		})
 		tooMany := change.NumSchedulers > cpuCount && a.atLeast(1, 10)
 		if change.NumSchedulers < 0 || tooMany || unknown || !slices.Contains(change.EnabledSchedulers, "_core") {
-			return nil, refusef(400, "Invalid request")
+			return nil, errorf(400, "Invalid request")
 		}
 		a.setWorkers(workers{change.NumSchedulers, change.EnabledSchedulers})
 	}
@@ -324,23 +324,23 @@ var keyringOperations = []string{"list", "install", "use", "remove"}
 func (a *machine) serveKeyring(r *http.Request) (any, error) {
 	op := strings.TrimPrefix(r.URL.Path, endpointPrefix+keyringPrefix)
 	if !slices.Contains(keyringOperations, op) {
-		return nil, refusef(404, "resource not found")
+		return nil, errorf(404, "resource not found")
 	}
 	var body struct{ Key string }
 	if op != "list" {
 		if err := decodeBody(r, &body, "structs.KeyringRequest"); err != nil {
-			return nil, refusef(400, "%v", err)
+			return nil, errorf(400, "%v", err)
 		}
 		raw, err := base64.StdEncoding.DecodeString(body.Key)
 		if err != nil {
 			return nil, err
 		}
 		if len(raw)+gossipOverhead > gossipLimit {
-			return nil, refusef(500, "query exceeds limit of %d bytes", gossipLimit)
+			return nil, errorf(500, "query exceeds limit of %d bytes", gossipLimit)
 		}
 		body.Key = base64.StdEncoding.EncodeToString(raw) // it may have line breaks
 	}
-	nodes := len(a.pool.up())
+	nodes := len(a.pool.runningMembers())
 	keys := map[string]int{}
 	a.pool.queries++
 	ring := &a.pool.keyring
@@ -370,7 +370,7 @@ func (a *machine) serveKeyring(r *http.Request) (any, error) {
 		ring.keys = slices.Delete(slices.Clone(ring.keys), known, known+1)
 	}
 	if failed > 0 {
-		return nil, refusef(500, "%d/%d nodes reported failure", failed, nodes)
+		return nil, errorf(500, "%d/%d nodes reported failure", failed, nodes)
 	}
 	return object{"Keys": keys, "Messages": object{}, "NumNodes": nodes}, nil
 }

@@ -33,7 +33,7 @@ func TestRequestsOfTheLibrary(t *testing.T) {
 				t.Errorf("the library requests %s: add a row for it to endpoints in nomadtest/endpoints.go", path)
 				continue
 			}
-			if slices.Compare(numbersOf(since), []int{1, 6, 0}) > 0 {
+			if slices.Compare(versionNumbers(since), []int{1, 6, 0}) > 0 {
 				assert.Equal(t, since, endpoints[path].since, "set since in the row of %s in nomadtest/endpoints.go", path)
 			}
 		}

@@ -30,15 +30,15 @@ func (a *Agent) end(status string) {
 	mu.Lock()
 	wasRunning := a.running
 	registerClients()
-	a.die()
+	a.markStopped()
 	if wasRunning && a.server {
 		if status == left {
-			a.pool.retire(&a.machine)
+			a.pool.removeVoter(&a.machine)
 			a.mustRejoin = a.unjoined
 		}
-		a.pool.set(a.fullName(), status)
+		a.pool.setStatus(a.fullName(), status)
 		for _, p := range expelledPools() {
-			p.note(&a.machine, status)
+			p.observeStatus(&a.machine, status)
 		}
 	}
 	mu.Unlock()
@@ -68,7 +68,7 @@ func (a *Agent) Start() {
 		a.closeServers()
 		return
 	}
-	a.live()
+	a.markRunning()
 	a.startServers() // not earlier, because an agent that is not running breaks the connection of a request
 	if a.server && a.mustRejoin {
 		a.mustRejoin = false
@@ -80,7 +80,7 @@ func (a *Agent) Start() {
 		a.pool.restarted = true
 		a.pool.add(&a.machine)
 		for _, p := range expelledPools() {
-			p.note(&a.machine, alive)
+			p.observeStatus(&a.machine, alive)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func (a *Agent) listen() {
 // openListeners binds the agent's addresses. Connections wait in the backlog until startServers is called.
 func (a *Agent) openListeners() {
 	listener := a.bind()
-	limit := &connLimit{most: a.maxConns}
+	limit := &connLimit{maxPerHost: a.maxConns}
 	a.limit.Store(limit)
 	server := newServer(a)
 	server.ConnState = limit.track
@@ -151,7 +151,7 @@ func endOnPanic(h http.Handler) http.Handler {
 // bind listens on the agent's port. If another process has it, a new agent takes the next one, and an agent that is
 // started again waits for it.
 func (a *Agent) bind() net.Listener {
-	tries, move := allPorts, a.changePort
+	tries, move := numPorts, a.changePort
 	listen := a.claimPort
 	if len(a.listening) > 0 {
 		tries, move = 100, func() { time.Sleep(50 * time.Millisecond) }
@@ -189,7 +189,7 @@ func (a *Agent) claimPort() (net.Listener, error) {
 func (a *Agent) changePort() {
 	mu.Lock()
 	defer mu.Unlock()
-	delete(taken, a.http)
+	delete(takenPorts, a.http)
 	a.http = takePort()
 }
 
@@ -245,6 +245,6 @@ func (a *Agent) Connections() (open, most int) {
 
 func (a *Agent) releasePorts() {
 	for _, port := range []int{a.http, a.rpc, a.serf} {
-		delete(taken, port)
+		delete(takenPorts, port)
 	}
 }

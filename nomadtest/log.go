@@ -35,7 +35,7 @@ func (e entry) text() string {
 }
 
 // object formats an entry as a line of a JSON log. Values that JSON does not support are written as strings.
-func (e entry) object() string {
+func (e entry) jsonLine() string {
 	object := map[string]any{"@level": e.level, "@message": e.message, "@module": e.module,
 		"@timestamp": e.at.Format("2006-01-02T15:04:05.000000Z07:00")}
 	for i := 0; i+1 < len(e.fields); i += 2 {
@@ -77,7 +77,7 @@ func (a *machine) emit(level, module, message string, fields ...any) {
 //
 // level is trace, debug, info, warn or error; Log panics on any other level. fields are alternating names and values, as in log/slog.
 func (a *machine) Log(level, module, message string, fields ...any) {
-	demand(isLevel(level) && level != "off", "level %q: want trace, debug, info, warn or error", level)
+	panicUnless(isLevel(level) && level != "off", "level %q: want trace, debug, info, warn or error", level)
 	mu.Lock()
 	defer mu.Unlock()
 	a.emit(level, module, message, fields...)

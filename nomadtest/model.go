@@ -46,13 +46,13 @@ type machine struct {
 	workers    workers
 
 	// What a client knows of servers, by their RPC addresses.
-	servers    []string      // those that it uses
-	configured []string      // at first
-	learned    []string      // with the last heartbeat
-	nextBeat   time.Time     // when the next heartbeat is due
-	hadServer  bool          // it has registered with a server since it was started
-	ahead      time.Duration // offset from the clock, for tests
-	slowBeat   bool          // renew the list of servers only when the heartbeat is due
+	servers         []string      // those that it uses
+	configured      []string      // at first
+	learned         []string      // with the last heartbeat
+	nextHeartbeat   time.Time     // when the next heartbeat is due
+	hasRegistered   bool          // it has registered with a server since it was started
+	clockOffset     time.Duration // offset from the clock, for tests
+	strictHeartbeat bool          // renew the list of servers only when the heartbeat is due
 
 	history   []entry // of its log
 	listeners []*listener

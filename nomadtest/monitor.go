@@ -15,15 +15,15 @@ import (
 )
 
 // heartbeat is the interval of heartbeats in a log stream.
-const heartbeat = time.Second
+const logHeartbeatInterval = time.Second
 
 // frames writes a log stream, in frames or plain.
-type frames struct {
+type logWriter struct {
 	w     http.ResponseWriter
 	plain bool
 }
 
-func (f frames) begin() {
+func (f logWriter) begin() {
 	contentType := "application/json"
 	if f.plain {
 		contentType = "text/plain"
@@ -35,7 +35,7 @@ func (f frames) begin() {
 const frameSize = 1024
 
 // write sends a piece of a log: plain, or in frames with their offset in the piece.
-func (f frames) write(text string) error {
+func (f logWriter) write(text string) error {
 	var err error
 	if f.plain {
 		_, err = f.w.Write([]byte(text))
@@ -53,7 +53,7 @@ func (f frames) write(text string) error {
 	return err
 }
 
-func (f frames) beat() error {
+func (f logWriter) heartbeat() error {
 	if f.plain {
 		return nil
 	}
@@ -65,12 +65,12 @@ func (f frames) beat() error {
 // streamMonitor handles monitor. It is called without the lock.
 func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
-		return refusef(400, "nomadtest: a real agent ends when it is asked for its log over a WebSocket")
+		return errorf(400, "nomadtest: a real agent ends when it is asked for its log over a WebSocket")
 	}
 	query := r.URL.Query()
 	level := cmp.Or(strings.ToLower(strings.TrimSpace(query.Get("log_level"))), "info")
 	if !isLevel(level) {
-		return refusef(400, "Unknown log level: %s", query.Get("log_level"))
+		return errorf(400, "Unknown log level: %s", query.Get("log_level"))
 	}
 	asJSON, err := boolOf(query.Get("log_json"), "Unknown option for log json")
 	plain, err2 := boolOf(query.Get("plain"), "Unknown option for plain")
@@ -81,7 +81,7 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	if query.Get("server_id") != "" && query.Get("node_id") != "" {
 		return errTwoTargets
 	}
-	out := frames{w, plain}
+	out := logWriter{w, plain}
 	out.begin()
 	target, _, err := a.streamTarget(w, r)
 	if err != nil {
@@ -91,13 +91,13 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 }
 
 // stream sends the target's new log entries.
-func (a *machine) stream(out frames, r *http.Request, target *machine, level nomad.LogLevel, asJSON bool) error {
+func (a *machine) stream(out logWriter, r *http.Request, target *machine, level nomad.LogLevel, asJSON bool) error {
 	mu.Lock()
 	listener, stop := target.subscribe()
 	mu.Unlock()
 	defer stop()
 	if !a.realDelays {
-		if out.beat() != nil {
+		if out.heartbeat() != nil {
 			return nil
 		}
 	}
@@ -106,15 +106,15 @@ func (a *machine) stream(out frames, r *http.Request, target *machine, level nom
 			return ""
 		}
 		if asJSON {
-			return e.object()
+			return e.jsonLine()
 		}
 		return e.text()
 	})
 }
 
 // follow sends entries and heartbeats until the request ends.
-func (f frames) follow(r *http.Request, l *listener, text func(entry) string) error {
-	ticker := time.NewTicker(heartbeat)
+func (f logWriter) follow(r *http.Request, l *listener, text func(entry) string) error {
+	ticker := time.NewTicker(logHeartbeatInterval)
 	defer ticker.Stop()
 	var err error
 	for err == nil {
@@ -134,7 +134,7 @@ func (f frames) follow(r *http.Request, l *listener, text func(entry) string) er
 			if dropped := l.dropped.Swap(0); dropped > 0 {
 				err = f.write(fmt.Sprintf("[WARN] Monitor dropped %d logs during monitor request\n", dropped))
 			} else {
-				err = f.beat()
+				err = f.heartbeat()
 			}
 		case <-r.Context().Done():
 			return nil
@@ -156,27 +156,27 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	since, err := time.ParseDuration(cmp.Or(query.Get("logs_since"), "72h"))
 	switch {
 	case err != nil:
-		return refusef(400, "Unknown value for logs-since: %v", err)
+		return errorf(400, "Unknown value for logs-since: %v", err)
 	case query.Get("node_id") != "" && query.Get("server_id") != "":
 		return errTwoTargets
 	case onDisk && service != "":
-		return refusef(400, "Cannot target journald and nomad log file simultaneously")
+		return errorf(400, "Cannot target journald and nomad log file simultaneously")
 	case !onDisk && service == "":
-		return refusef(400, "Either -service-name or -on-disk must be set")
+		return errorf(400, "Either -service-name or -on-disk must be set")
 	case onDisk && follow:
-		return refusef(400, "Cannot follow log file")
+		return errorf(400, "Cannot follow log file")
 	case service != "":
 		if err := checkService(service); err != nil {
 			return err
 		}
 	}
-	out := frames{w, plain}
+	out := logWriter{w, plain}
 	out.begin()
-	target, passedOn, err := a.streamTarget(w, r)
+	target, forwarded, err := a.streamTarget(w, r)
 	if err != nil {
 		return err
 	}
-	if passedOn {
+	if forwarded {
 		// Servers forward this to another server as a request for monitor.
 		return a.stream(out, r, target, nomad.LevelInfo, false)
 	}
@@ -184,7 +184,7 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 		return nil // it does not know the request, and the agent that forwarded it does not say so
 	}
 	if onDisk && target.logFile == "" {
-		return refusef(400, "No nomad log file defined")
+		return errorf(400, "No nomad log file defined")
 	}
 	mu.Lock()
 	history := slices.Clone(target.history)
@@ -224,13 +224,13 @@ func checkService(service string) error {
 	}
 	switch {
 	case len(service) > 255:
-		return refusef(422, "service name too long")
+		return errorf(422, "service name too long")
 	case !strings.Contains(service, "nomad"):
-		return refusef(422, "service name must include 'nomad")
+		return errorf(422, "service name must include 'nomad")
 	case !slices.Contains(unitSuffixes, suffix):
-		return refusef(422, "invalid suffix")
+		return errorf(422, "invalid suffix")
 	case !unitName.MatchString(name):
-		return refusef(422, "%s does not meet systemd conventions", name)
+		return errorf(422, "%s does not meet systemd conventions", name)
 	}
 	return nil
 }
@@ -239,12 +239,12 @@ func checkService(service string) error {
 //
 // An agent in client mode ignores server_id and streams its own log. passedOn reports whether one server forwarded the
 // request to another.
-func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *machine, passedOn bool, err error) {
-	q, complaint := a.parse(r)
-	writeRefusal(w, complaint)
+func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *machine, forwarded bool, err error) {
+	q, queryErr := a.parse(r)
+	writeResponseError(w, queryErr)
 	mu.Lock()
 	defer mu.Unlock()
-	if err := a.authorize(r, streamed, agentRead); err != nil {
+	if err := a.authorize(r, emptyStream200, agentRead); err != nil {
 		return nil, false, err
 	}
 	values := r.URL.Query()
@@ -255,20 +255,20 @@ func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *m
 	server := a
 	if !a.server {
 		if server = a.upstream(); server == nil {
-			return nil, false, refusef(500, "%s", strings.TrimPrefix(a.noUpstream().Error(), "rpc error: failed to get conn: "))
+			return nil, false, errorf(500, "%s", strings.TrimPrefix(a.noUpstream().Error(), "rpc error: failed to get conn: "))
 		}
 	}
 	switch {
 	case id != "":
 		node, _, err := server.findNode(id)
-		if f, ok := errors.AsType[*refusal](err); ok {
-			return nil, false, refusef(500, "RPC Error:: %d,%s", f.status, f.text)
+		if f, ok := errors.AsType[*responseError](err); ok {
+			return nil, false, errorf(500, "RPC Error:: %d,%s", f.status, f.text)
 		}
 		return node, false, err
 	case name != "":
 		other, err := server.serverNamed(name, q.region)
 		if err != nil {
-			return nil, false, refusef(400, "%s", err)
+			return nil, false, errorf(400, "%s", err)
 		}
 		return other, other != server, nil
 	}

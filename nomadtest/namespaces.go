@@ -51,5 +51,5 @@ func (a *machine) serveNamespace(r *http.Request) (any, error) {
 	if documents[name] == nil {
 		name = ""
 	}
-	return one(name, documents[name], index, "Namespace not found")(a, r)
+	return namedObject(name, documents[name], index, "Namespace not found")(a, r)
 }

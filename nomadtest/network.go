@@ -15,29 +15,29 @@ import (
 
 // Ports are below the ephemeral ranges of operating systems, so that a port is still free when a stopped agent starts
 // again.
-const firstPort, allPorts = 10000, 22000
+const firstPort, numPorts = 10000, 22000
 
 // taken holds the ports of all agents, including stopped ones. mu guards it.
-var taken = map[int]bool{}
+var takenPorts = map[int]bool{}
 
 // lastPort is the port that was taken last. Processes that start one after the other begin far apart.
-var lastPort = firstPort + os.Getpid()%allPorts*13597%allPorts
+var lastPort = firstPort + os.Getpid()%numPorts*13597%numPorts
 
 // takePort returns a port that no other agent of this process has.
 func takePort() int {
-	for range allPorts {
-		lastPort = firstPort + (lastPort+1-firstPort)%allPorts
-		if !taken[lastPort] {
-			taken[lastPort] = true
+	for range numPorts {
+		lastPort = firstPort + (lastPort+1-firstPort)%numPorts
+		if !takenPorts[lastPort] {
+			takenPorts[lastPort] = true
 			return lastPort
 		}
 	}
-	panic(fmt.Sprintf("nomadtest: no port is left: a process can have %d agents at a time", allPorts/3))
+	panic(fmt.Sprintf("nomadtest: no port is left: a process can have %d agents at a time", numPorts/3))
 }
 
 // connLimit limits the connections from one address as agents do.
 type connLimit struct {
-	most int // per address, 0 for no limit
+	maxPerHost int // per address, 0 for no limit
 
 	mu    sync.Mutex
 	conns map[net.Conn]string // remote host of each connection
@@ -52,8 +52,8 @@ type connLimit struct {
 }
 
 const (
-	answersHeld   = 100
-	answersPerSec = 10
+	refusalBurst      = 100
+	refusalsPerSecond = 10
 
 	tooMany = "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
 )
@@ -84,7 +84,7 @@ func (l *connLimit) add(conn net.Conn) (refused, answer bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.most == 0 || l.count[host] < l.most {
+	if l.maxPerHost == 0 || l.count[host] < l.maxPerHost {
 		if l.conns == nil {
 			l.conns, l.count = map[net.Conn]string{}, map[string]int{}
 		}
@@ -95,9 +95,9 @@ func (l *connLimit) add(conn net.Conn) (refused, answer bool) {
 	}
 	l.refused++
 	now := time.Now()
-	l.spent = max(0, l.spent-now.Sub(l.last).Seconds()*answersPerSec)
+	l.spent = max(0, l.spent-now.Sub(l.last).Seconds()*refusalsPerSecond)
 	l.last = now
-	if l.spent+1 > answersHeld {
+	if l.spent+1 > refusalBurst {
 		return true, false
 	}
 	l.spent++
@@ -114,11 +114,11 @@ func (l *connLimit) remove(conn net.Conn) {
 }
 
 // through is a writer on the way to another one. Like the writers of package http, it is an http.Flusher.
-type through struct{ http.ResponseWriter }
+type wrappedWriter struct{ http.ResponseWriter }
 
-func (t through) Flush() { http.NewResponseController(t.ResponseWriter).Flush() }
+func (t wrappedWriter) Flush() { http.NewResponseController(t.ResponseWriter).Flush() }
 
-func (t through) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+func (t wrappedWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
 // pause waits for d. It aborts the handler if the request ends first.
 func pause(r *http.Request, d time.Duration) {

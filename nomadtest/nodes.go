@@ -80,19 +80,19 @@ func oldResources(cpu, memory, disk any) object {
 }
 
 // listed are the fields of a node in a list. Some more come with parameters.
-var listed = []string{"CreateIndex", "Datacenter", "Drivers", "HostVolumes", "ID", "LastDrain", "ModifyIndex", "Name", "NodeClass",
+var nodeListFields = []string{"CreateIndex", "Datacenter", "Drivers", "HostVolumes", "ID", "LastDrain", "ModifyIndex", "Name", "NodeClass",
 	"NodePool", "SchedulingEligibility", "Status", "StatusDescription"}
 
 // listNodes responds with the nodes of a region that choose returns.
 func (a *machine) listNodes(r *http.Request, need permission, choose func(nodes []node) ([]node, error)) (any, error) {
-	fields := listed
+	fields := nodeListFields
 	resources, err := boolFrom(r.URL.Query(), "resources", "Failed to parse node list fields")
 	system, err2 := boolFrom(r.URL.Query(), "os", "Failed to parse node list fields")
 	if err := cmp.Or(err, err2); err != nil {
 		return nil, err
 	}
 	if resources {
-		fields = append(slices.Clone(listed), "NodeResources", "ReservedResources")
+		fields = append(slices.Clone(nodeListFields), "NodeResources", "ReservedResources")
 	}
 	return a.readState(r, need, func(server *machine, q query) (any, error) {
 		nodes := server.pool.nodes(server.region)
@@ -118,7 +118,7 @@ func (a *machine) listNodes(r *http.Request, need permission, choose func(nodes 
 				docs[i][name] = doc[name]
 			}
 		}
-		return withMeta{body: docs, index: lastChange(nodes), next: next, server: server}, nil
+		return withMeta{body: docs, index: maxModifyIndex(nodes), next: next, server: server}, nil
 	})
 }
 
@@ -127,7 +127,7 @@ func (a *machine) serveNodes(r *http.Request) (any, error) {
 	return a.listNodes(r, nodeRead, func(nodes []node) ([]node, error) {
 		prefix, err := uuidKey(r.URL.Query().Get("prefix"), false)
 		if err != nil {
-			return nil, refusef(500, "node lookup failed: index error: %v", err)
+			return nil, errorf(500, "node lookup failed: index error: %v", err)
 		}
 		return slices.DeleteFunc(slices.Clone(nodes), func(n node) bool {
 			key, _ := uuidKey(n.machine.node, true)
@@ -149,14 +149,14 @@ func (a *machine) serveNode(r *http.Request) (any, error) {
 	id, allocations := strings.CutSuffix(id, "/allocations")
 	return a.readState(r, nodeRead, func(server *machine, _ query) (any, error) {
 		if id == "" {
-			return nil, refusef(500, "missing node ID")
+			return nil, errorf(500, "missing node ID")
 		}
 		if allocations {
 			return withMeta{body: []int{}, index: firstIndex, server: server}, nil
 		}
 		key, err := uuidKey(id, true)
 		if err != nil {
-			return nil, refusef(500, "node lookup failed: index error: %v", err)
+			return nil, errorf(500, "node lookup failed: index error: %v", err)
 		}
 		nodes := server.pool.nodes(server.region)
 		for _, n := range nodes {
@@ -166,7 +166,7 @@ func (a *machine) serveNode(r *http.Request) (any, error) {
 				return withMeta{body: doc, index: n.modify, server: server}, nil
 			}
 		}
-		return withMeta{status: 404, message: "node not found", index: lastChange(nodes), server: server}, nil
+		return withMeta{status: 404, message: "node not found", index: maxModifyIndex(nodes), server: server}, nil
 	})
 }
 
@@ -219,7 +219,7 @@ func (a *machine) serveNodePool(r *http.Request) (any, error) {
 	name, jobs := strings.CutSuffix(name, "/jobs")
 	switch {
 	case (nodes || jobs) && r.URL.Query().Get("prefix") != "":
-		return nil, refusef(400, "prefix argument not allowed")
+		return nil, errorf(400, "prefix argument not allowed")
 	case nodes:
 		return a.listNodes(r, management, func(nodes []node) ([]node, error) {
 			return slices.DeleteFunc(slices.Clone(nodes), func(n node) bool { return name != "all" && n.nodePool() != name }), nil
@@ -242,7 +242,7 @@ func (a *machine) serveNodePool(r *http.Request) (any, error) {
 func page(q query, objects []object, field string) (out []object, next string, err error) {
 	passes, err := filter.Parse(q.filter)
 	if err != nil {
-		return nil, "", codedf(400, "failed to create result paginator: failed to read filter expression: %v", err)
+		return nil, "", codedErrorf(400, "failed to create result paginator: failed to read filter expression: %v", err)
 	}
 	out = []object{}
 	for _, o := range objects {
@@ -252,7 +252,7 @@ func page(q query, objects []object, field string) (out []object, next string, e
 		}
 		switch ok, err := passes(o); {
 		case err != nil:
-			return nil, "", codedf(400, "failed to read result page: %v", err)
+			return nil, "", codedErrorf(400, "failed to read result page: %v", err)
 		case ok && q.perPage != 0 && len(out) >= q.perPage:
 			return out, token, nil
 		case ok:

@@ -35,7 +35,7 @@ type setup struct {
 
 func newSetup(opts []Option) (s setup) {
 	for i, opt := range opts {
-		demand(opt != nil, "option %d is nil", i+1)
+		panicUnless(opt != nil, "option %d is nil", i+1)
 		opt.cluster(&s)
 	}
 	if len(s.groups) == 0 {
@@ -86,7 +86,7 @@ type spec struct {
 	gossipKey      string
 	maxConns       int
 	realDelays     bool
-	known          []string
+	knownServers   []string
 	logFile        string
 	settings       []setting
 	tokens         map[string][]string // added by Token, with their rights
@@ -128,7 +128,7 @@ func Both(n int, opts ...AgentOption) Option {
 }
 
 func newGroup(kind string, n int, s spec, opts []AgentOption) Option {
-	demand(n >= 0, "%d agents of kind %s: want 0 or more", n, kind)
+	panicUnless(n >= 0, "%d agents of kind %s: want 0 or more", n, kind)
 	return group{kind, n, s, opts}
 }
 
@@ -146,7 +146,7 @@ func Names(names ...string) AgentOption { return agentOption(func(s *spec) { s.n
 //
 // The version determines the endpoints, the fields of Self and of nodes, and some error messages.
 func Version(version string) AgentOption {
-	demand(versionForm.MatchString(version), "Version(%q): want one such as %s, 1.11.3 or 2.1.0-beta.1", version, DefaultVersion)
+	panicUnless(versionForm.MatchString(version), "Version(%q): want one such as %s, 1.11.3 or 2.1.0-beta.1", version, DefaultVersion)
 	return agentOption(func(s *spec) { s.version = version })
 }
 
@@ -163,7 +163,7 @@ func Datacenter(name string) AgentOption { return agentOption(func(s *spec) { s.
 // The default is the number n of the call of Servers or Both that adds the server, and 0 for AddServer. A server with 0
 // never starts an election; it waits until a leader adds it.
 func Expect(n int) AgentOption {
-	demand(n >= 0, "Expect(%d): want 0 or more", n)
+	panicUnless(n >= 0, "Expect(%d): want 0 or more", n)
 	return agentOption(func(s *spec) { s.expect = n })
 }
 
@@ -204,7 +204,7 @@ func Socket() AgentOption { return agentOption(func(s *spec) { s.socket = true }
 //
 // The key has 16, 24 or 32 bytes in base64. Servers without a common key cannot join each other.
 func GossipKey(key string) AgentOption {
-	demand(isGossipKey(key), "GossipKey: want 16, 24 or 32 bytes in base64")
+	panicUnless(isGossipKey(key), "GossipKey: want 16, 24 or 32 bytes in base64")
 	return agentOption(func(s *spec) { s.gossipKey = key })
 }
 
@@ -218,7 +218,7 @@ func isGossipKey(key string) bool {
 // The default is DefaultMaxConns; 0 means no limit. The first 100 connections above the limit get a 429 response, then
 // 10 a second; the others are closed without a response.
 func MaxConns(n int) AgentOption {
-	demand(n >= 0, "MaxConns(%d): want 0 or more", n)
+	panicUnless(n >= 0, "MaxConns(%d): want 0 or more", n)
 	return agentOption(func(s *spec) { s.maxConns = n })
 }
 
@@ -236,7 +236,7 @@ func RealDelays() AgentOption { return agentOption(func(s *spec) { s.realDelays 
 // The default is the servers of its region. Agent.RPCAddr returns the RPC address of an agent, or Process.RPCAddr for real
 // agents.
 func KnownServers(addresses ...string) AgentOption {
-	return agentOption(func(s *spec) { s.known = append([]string{}, addresses...) })
+	return agentOption(func(s *spec) { s.knownServers = append([]string{}, addresses...) })
 }
 
 // LogFile sets log_file, so that Agent.MonitorExport of package nomad works with OnDisk.
@@ -254,7 +254,7 @@ func LogFile() AgentOption {
 func Config(path string, value any) AgentOption {
 	keys := strings.Split(path, ".")
 	err := checkConfigPath(keys)
-	demand(err == nil, "Config(%q): %v", path, err)
+	panicUnless(err == nil, "Config(%q): %v", path, err)
 	return agentOption(func(s *spec) { s.settings = append(s.settings, setting{keys, value}) })
 }
 
@@ -274,7 +274,7 @@ func checkConfigPath(path []string) error {
 			}
 		}
 		if !slices.Contains(names, key) {
-			if reported(path) {
+			if isRecordedPath(path) {
 				return nil
 			}
 			in := cmp.Or(strings.Join(path[:i], "."), "the configuration")
@@ -293,8 +293,8 @@ func checkConfigPath(path []string) error {
 }
 
 // reported reports whether a recorded configuration of some version has the path.
-func reported(path []string) bool {
-	for _, self := range selves() {
+func isRecordedPath(path []string) bool {
+	for _, self := range selfRecordings() {
 		var at any
 		json.Unmarshal(self["config"], &at)
 		there := true
@@ -319,8 +319,8 @@ func (g group) specs(common []AgentOption, nextName func(kind string) string) (s
 	for _, opt := range g.opts {
 		opt.agent(&s)
 	}
-	s.check()
-	demand(s.names == nil || len(s.names) == g.n, "Names: %d names for %d agents", len(s.names), g.n)
+	s.clearUnusedOptions()
+	panicUnless(s.names == nil || len(s.names) == g.n, "Names: %d names for %d agents", len(s.names), g.n)
 	for i := range g.n {
 		specs = append(specs, s)
 		if s.names != nil {
@@ -333,7 +333,7 @@ func (g group) specs(common []AgentOption, nextName func(kind string) string) (s
 }
 
 // check resets options that do not apply to the agent's role.
-func (s *spec) check() {
+func (s *spec) clearUnusedOptions() {
 	if !s.server {
 		s.expect, s.unjoined, s.gossipKey = 0, false, ""
 	}
@@ -344,5 +344,5 @@ func (s *spec) check() {
 
 // atLeast reports whether the agent's version of Nomad is that or a later one, a prerelease of it too.
 func (s *spec) atLeast(want ...int) bool {
-	return slices.Compare(numbersOf(s.version), append(want, 0, 0)[:3]) >= 0
+	return slices.Compare(versionNumbers(s.version), append(want, 0, 0)[:3]) >= 0
 }

@@ -11,7 +11,7 @@ import (
 
 // present reports whether a member is running. A member that was forced to leave while it was alive keeps running with
 // the status leaving.
-func (m *member) present() bool { return m.status == alive || m.status == leaving && !m.dead }
+func (m *member) isRunning() bool { return m.status == alive || m.status == leaving && !m.dead }
 
 func newPool(key string) *pool {
 	return &pool{members: map[string]*member{}, rafts: map[string]*raft{}, keyring: newKeyring(key)}
@@ -26,12 +26,12 @@ func (p *pool) raft(region string) *raft {
 
 // add makes an agent an alive member.
 func (p *pool) add(a *machine) {
-	p.logEverywhere("EventMemberJoin", p.admit(a))
-	p.settle()
+	p.logEverywhere("EventMemberJoin", p.addMember(a))
+	p.updateRaft()
 }
 
 // admit adds a member without logging it and without settling Raft.
-func (p *pool) admit(a *machine) *member {
+func (p *pool) addMember(a *machine) *member {
 	m := &member{agent: a, status: alive, tags: a.memberTags()}
 	if before := p.members[a.fullName()]; before != nil && before.agent == a {
 		m.missingKeys = before.missingKeys
@@ -42,7 +42,7 @@ func (p *pool) admit(a *machine) *member {
 
 // logEverywhere logs a member event on all running servers.
 func (p *pool) logEverywhere(event string, about *member) {
-	for _, m := range p.up() {
+	for _, m := range p.runningMembers() {
 		m.agent.logMember(event, about.agent)
 	}
 }
@@ -74,7 +74,7 @@ func expelledPools() (pools []*pool) {
 }
 
 // note sets the status of another server in the pool of an expelled server.
-func (p *pool) note(a *machine, status string) {
+func (p *pool) observeStatus(a *machine, status string) {
 	if m := p.members[a.fullName()]; m != nil && m.agent == a {
 		m.status = status
 	}
@@ -84,21 +84,21 @@ func (p *pool) note(a *machine, status string) {
 var memberEvents = map[string]string{alive: "EventMemberJoin", failed: "EventMemberFailed", left: "EventMemberLeave"}
 
 // set changes the status of a member.
-func (p *pool) set(name, status string) {
+func (p *pool) setStatus(name, status string) {
 	if m := p.members[name]; m != nil {
 		if status == failed && m.status == leaving {
 			m.dead = true // its peers still report it as leaving
-			p.settle()
+			p.updateRaft()
 			return
 		}
 		m.status = status
 		p.logEverywhere(memberEvents[status], m)
-		p.settle()
+		p.updateRaft()
 	}
 }
 
 // retire removes a leaving server from Raft, so that it does not count for the quorum.
-func (p *pool) retire(a *machine) {
+func (p *pool) removeVoter(a *machine) {
 	r := p.raft(a.region)
 	if r.leader == "" || len(r.voters) == 1 {
 		return
@@ -108,7 +108,7 @@ func (p *pool) retire(a *machine) {
 }
 
 // unite merges two pools, except the pool of an expelled server that was not restarted.
-func unite(p, other *pool) {
+func mergePools(p, other *pool) {
 	if p.expelled {
 		p, other = other, p
 	}
@@ -127,7 +127,7 @@ func (p *pool) merge(other *pool) {
 	for name, m := range other.members {
 		mine := p.members[name]
 		switch {
-		case mine == nil, m.present(), m.status == left && mine.status == failed:
+		case mine == nil, m.isRunning(), m.status == left && mine.status == failed:
 			p.members[name] = m
 		}
 	}
@@ -144,23 +144,23 @@ func (p *pool) merge(other *pool) {
 			p.rafts[region] = r
 		}
 	}
-	p.settle()
+	p.updateRaft()
 }
 
 // transfer makes another voter the leader of its region.
-func (p *pool) transfer(a *machine) bool {
+func (p *pool) transferLeadership(a *machine) bool {
 	r := p.raft(a.region)
 	if r.leader == "" || !slices.Contains(r.voters, a.fullName()) || !p.isAlive(a.fullName()) {
 		return false
 	}
 	if r.leader != a.fullName() {
-		r.lead(p, a.fullName())
+		r.startTerm(p, a.fullName())
 	}
 	return true
 }
 
 // lead starts a new term with a leader.
-func (r *raft) lead(p *pool, name string) {
+func (r *raft) startTerm(p *pool, name string) {
 	r.leader = name
 	r.term++
 	r.index = max(r.index+2, 10) // a new region begins with entries for its defaults
@@ -184,12 +184,12 @@ func (p *pool) forceLeave(name string, prune bool) {
 	switch {
 	case m == nil:
 		return
-	case m.present() && prune && m.agent.pool == p:
+	case m.isRunning() && prune && m.agent.pool == p:
 		p.expel(m.agent)
 	case prune: // not running, or not in this pool any more
-	case m.present() && len(p.up()) > 2:
+	case m.isRunning() && len(p.runningMembers()) > 2:
 		m.status = alive
-	case m.present():
+	case m.isRunning():
 		m.status = leaving
 	default:
 		m.status = left
@@ -197,7 +197,7 @@ func (p *pool) forceLeave(name string, prune bool) {
 	if prune {
 		delete(p.members, name)
 	}
-	p.settle()
+	p.updateRaft()
 }
 
 // expel moves a running server to its own pool with a copy of the members and without Raft.
@@ -213,7 +213,7 @@ func (p *pool) expel(a *machine) {
 // settle updates Raft in each region after a change of members.
 //
 // Where there is a quorum, a leader is elected. A leader removes voters that have left and adds new servers.
-func (p *pool) settle() {
+func (p *pool) updateRaft() {
 	if p.expelled {
 		return
 	}
@@ -253,7 +253,7 @@ func (p *pool) bootstrap(region string) []string {
 
 func (p *pool) isAlive(name string) bool {
 	m := p.members[name]
-	return m != nil && m.present()
+	return m != nil && m.isRunning()
 }
 
 // elect keeps a leader that is alive and has a quorum, and otherwise elects another.
@@ -274,7 +274,7 @@ func (p *pool) elect(r *raft) {
 		if r.term == 0 {
 			first = up[0]
 		}
-		r.lead(p, first)
+		r.startTerm(p, first)
 	}
 }
 
@@ -298,9 +298,9 @@ func (p *pool) reconcile(region string, r *raft) bool {
 }
 
 // up returns the running members, by name.
-func (p *pool) up() (members []*member) {
+func (p *pool) runningMembers() (members []*member) {
 	for _, name := range sortedKeys(p.members) {
-		if m := p.members[name]; m.present() {
+		if m := p.members[name]; m.isRunning() {
 			members = append(members, m)
 		}
 	}
@@ -328,7 +328,7 @@ func regions(members iter.Seq[*member]) []string {
 
 // aliveServers returns the running servers of a region, by name.
 func (p *pool) aliveServers(region string) (servers []*machine) {
-	for _, m := range p.up() {
+	for _, m := range p.runningMembers() {
 		if m.agent.region == region {
 			servers = append(servers, m.agent)
 		}
@@ -368,12 +368,12 @@ func (p *pool) split() *pool {
 // failUnreached marks the running members that can no longer be reached as failed.
 func (p *pool) failUnreached(isUnreached func(*machine) bool) {
 	for _, name := range sortedKeys(p.members) {
-		if m := p.members[name]; m.present() && isUnreached(m.agent) {
+		if m := p.members[name]; m.isRunning() && isUnreached(m.agent) {
 			m.status = failed
 			p.logEverywhere("EventMemberFailed", m)
 		}
 	}
-	p.settle()
+	p.updateRaft()
 }
 
 // mergedPool returns the pool that this one was merged into, or this one if it was not.
@@ -419,7 +419,7 @@ func (a *machine) reaches(other *machine) bool {
 
 // countWithout returns the number of running members that do not have a key.
 func (p *pool) countWithout(key string) (n int) {
-	for _, m := range p.up() {
+	for _, m := range p.runningMembers() {
 		if m.missingKeys[key] {
 			n++
 		}
@@ -430,7 +430,7 @@ func (p *pool) countWithout(key string) (n int) {
 // installKey installs a key on the running members.
 func (p *pool) installKey(key string) {
 	for _, m := range p.members {
-		if m.present() {
+		if m.isRunning() {
 			delete(m.missingKeys, key)
 			continue
 		}
@@ -442,13 +442,13 @@ func (p *pool) installKey(key string) {
 }
 
 // live marks the agent as running.
-func (a *machine) live() {
-	a.running, a.started, a.hadServer = true, time.Now(), false
+func (a *machine) markRunning() {
+	a.running, a.started, a.hasRegistered = true, time.Now(), false
 	a.runContext, a.cancelRun = context.WithCancel(context.Background())
 }
 
 // die marks the agent as stopped and ends its log streams.
-func (a *machine) die() {
+func (a *machine) markStopped() {
 	a.running = false
 	a.cancelRun()
 	for _, listener := range a.listeners {

@@ -15,7 +15,7 @@ func TestPortsOfOthers(t *testing.T) {
 	next := lastPort
 	mu.Unlock()
 	for i := range 500 {
-		if listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", firstPort+(next+i-firstPort)%allPorts)); err == nil {
+		if listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", firstPort+(next+i-firstPort)%numPorts)); err == nil {
 			defer listener.Close()
 		}
 	}
@@ -25,7 +25,7 @@ func TestPortsOfOthers(t *testing.T) {
 // TestOrderOfServers has a client that asks its servers in the order of their names, also where port numbers begin again.
 func TestOrderOfServers(t *testing.T) {
 	mu.Lock()
-	lastPort = firstPort + allPorts - 4
+	lastPort = firstPort + numPorts - 4
 	mu.Unlock()
 	cluster := New(t, Servers(3), ClientAgents(1))
 	for range 2 { // before and after a heartbeat
@@ -40,11 +40,11 @@ func TestTooManyAgents(t *testing.T) {
 	use := func(ports map[int]bool) (before map[int]bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		before, taken = taken, ports
+		before, takenPorts = takenPorts, ports
 		return before
 	}
 	all := map[int]bool{}
-	for i := range allPorts {
+	for i := range numPorts {
 		all[firstPort+i] = true
 	}
 	defer use(use(all))
@@ -57,7 +57,7 @@ func TestPortOfAStoppedAgent(t *testing.T) {
 	stopped := cluster.Agent("server-1")
 	stopped.Stop()
 	mu.Lock()
-	delete(taken, stopped.http)
+	delete(takenPorts, stopped.http)
 	lastPort = stopped.http - 1
 	mu.Unlock()
 	assert.NotEqual(t, stopped.URL(), New(t).URL("server-1"))

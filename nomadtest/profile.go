@@ -26,8 +26,8 @@ func (a *machine) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	if query.Get("server_id") != "" && query.Get("node_id") != "" {
 		return errTwoTargets
 	}
-	target, complaint, err := a.profileTarget(r)
-	writeRefusal(w, complaint)
+	target, queryErr, err := a.profileTarget(r)
+	writeResponseError(w, queryErr)
 	if err != nil {
 		return err
 	}
@@ -62,19 +62,19 @@ func (a *machine) profile(w http.ResponseWriter, r *http.Request, name string) e
 		contentType = "text/plain; charset=utf-8"
 		body.WriteString(strings.Join([]string{"/usr/bin/nomad", "agent", "-config", a.name + ".hcl"}, "\x00"))
 	case "profile":
-		err := cpuTurns.take(r, a, seconds, func() error { return pprof.StartCPUProfile(&body) }, pprof.StopCPUProfile)
+		err := cpuProfiler.record(r, a, seconds, func() error { return pprof.StartCPUProfile(&body) }, pprof.StopCPUProfile)
 		if err != nil {
 			return err
 		}
 	case "trace":
-		err := traceTurns.take(r, a, seconds, func() error { return trace.Start(&body) }, trace.Stop)
+		err := traceProfiler.record(r, a, seconds, func() error { return trace.Start(&body) }, trace.Stop)
 		if err != nil {
 			return err
 		}
 	default:
 		profile := pprof.Lookup(name)
 		if profile == nil {
-			return refusef(404, "Pprof profile not found profile: %s", name)
+			return errorf(404, "Pprof profile not found profile: %s", name)
 		}
 		if query.Get("gc") == "1" {
 			runtime.GC()
@@ -102,7 +102,7 @@ const shortestProfile = 20 * time.Millisecond
 //
 // A second profile of the same agent fails at once, as it does in a real agent. Profiles of several agents take as long
 // as in a real cluster: an agent that waits for its turn records less.
-type turns struct {
+type profiler struct {
 	turn  chan struct{}
 	inUse string // error message for a second profile of the same agent
 
@@ -111,33 +111,33 @@ type turns struct {
 }
 
 var (
-	cpuTurns   = turns{turn: make(chan struct{}, 1), inUse: "cpu profiling already in use", busy: map[*machine]bool{}}
-	traceTurns = turns{turn: make(chan struct{}, 1), inUse: "execution tracer already enabled", busy: map[*machine]bool{}}
+	cpuProfiler   = profiler{turn: make(chan struct{}, 1), inUse: "cpu profiling already in use", busy: map[*machine]bool{}}
+	traceProfiler = profiler{turn: make(chan struct{}, 1), inUse: "execution tracer already enabled", busy: map[*machine]bool{}}
 )
 
-func (t *turns) take(r *http.Request, a *machine, seconds int, start func() error, stop func()) error {
+func (p *profiler) record(r *http.Request, a *machine, seconds int, start func() error, stop func()) error {
 	if a.memory { // In a bubble of testing/synctest a recording is a fatal error of the runtime.
-		return refusef(500, "an agent on a network in memory cannot record a CPU profile or trace")
+		return errorf(500, "an agent on a network in memory cannot record a CPU profile or trace")
 	}
-	t.mu.Lock()
-	again := t.busy[a]
-	t.busy[a] = true
-	t.mu.Unlock()
+	p.mu.Lock()
+	again := p.busy[a]
+	p.busy[a] = true
+	p.mu.Unlock()
 	if again {
-		return refusef(500, "%s", t.inUse)
+		return errorf(500, "%s", p.inUse)
 	}
 	defer func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.busy, a)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.busy, a)
 	}()
 	began := time.Now()
 	select {
-	case t.turn <- struct{}{}:
+	case p.turn <- struct{}{}:
 	case <-r.Context().Done():
 		panic(http.ErrAbortHandler)
 	}
-	defer func() { <-t.turn }()
+	defer func() { <-p.turn }()
 	if err := start(); err != nil {
 		return err
 	}
@@ -149,24 +149,24 @@ func (t *turns) take(r *http.Request, a *machine, seconds int, start func() erro
 // profileTarget returns the agent to profile, after a check of the request's token.
 //
 // An agent in client mode forwards a request without node_id to its server. complaint is an error in the query.
-func (a *machine) profileTarget(r *http.Request) (found *machine, complaint, err error) {
+func (a *machine) profileTarget(r *http.Request) (found *machine, queryErr, err error) {
 	mu.Lock()
 	defer mu.Unlock()
 	values := r.URL.Query()
-	q, complaint := a.parse(r)
+	q, queryErr := a.parse(r)
 	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), region: q.region}
-	how := remoteCheck
+	how := denied403
 	if !a.server && a.isLocalNode(to.node) {
-		how = local
+		how = rpcError500
 	}
 	if err := a.authorize(r, how, agentWrite); err != nil {
-		return nil, complaint, err
+		return nil, queryErr, err
 	}
 	found = a
 	if !a.isLocalNode(to.node) {
-		if found, err = callServer(a, func(server *machine) (*machine, error) { return server.reach(to) }); err != nil {
-			return nil, complaint, err
+		if found, err = callServer(a, func(server *machine) (*machine, error) { return server.findTarget(to) }); err != nil {
+			return nil, queryErr, err
 		}
 	}
-	return found, complaint, found.mayDebug()
+	return found, queryErr, found.checkDebugAllowed()
 }

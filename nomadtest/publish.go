@@ -45,26 +45,26 @@ type Event struct {
 // Publish panics if there are no events, if an event has no Topic, if its namespace or region does not exist in the cluster, if its
 // Object cannot be encoded, if its Index is below the last index, or if the events differ in Index or Region.
 func (c *Cluster) Publish(events ...Event) uint64 {
-	demand(len(events) > 0, "Publish: want at least one event")
+	panicUnless(len(events) > 0, "Publish: want at least one event")
 	first := events[0]
 	var f eventFrame
 	for _, e := range events {
-		demand(e.Index == first.Index && e.Region == first.Region, "Publish: want the same Index and Region for all events of a write")
+		panicUnless(e.Index == first.Index && e.Region == first.Region, "Publish: want the same Index and Region for all events of a write")
 		f.events = append(f.events, e.stored())
 	}
 
 	mu.Lock()
 	defer mu.Unlock()
-	demand(len(c.agents) > 0, "Publish: the cluster has no agents")
+	panicUnless(len(c.agents) > 0, "Publish: the cluster has no agents")
 	region := cmp.Or(first.Region, c.agents[0].region)
 	servers := slices.DeleteFunc(slices.Clone(c.agents), func(a *Agent) bool { return !a.server || a.region != region })
-	demand(len(servers) > 0, "Publish: the region %q has no servers", region)
+	panicUnless(len(servers) > 0, "Publish: the region %q has no servers", region)
 	names := c.events.namespaceNames()
 	for _, e := range events {
-		demand(e.Namespace == "" || slices.Contains(names, e.Namespace), "Publish: Namespace %q: want one of %q, or call AddNamespace", e.Namespace, names)
+		panicUnless(e.Namespace == "" || slices.Contains(names, e.Namespace), "Publish: Namespace %q: want one of %q, or call AddNamespace", e.Namespace, names)
 	}
 	f.index = cmp.Or(first.Index, c.events.index+1)
-	demand(f.index >= c.events.index, "Publish: Index %d: want %d or more, or 0 for the next", f.index, c.events.index)
+	panicUnless(f.index >= c.events.index, "Publish: Index %d: want %d or more, or 0 for the next", f.index, c.events.index)
 	c.events.add(region, f)
 	for _, server := range servers {
 		server.replicateEvents()
@@ -73,12 +73,12 @@ func (c *Cluster) Publish(events ...Event) uint64 {
 }
 
 func (e Event) stored() storedEvent {
-	demand(e.Topic != "", "Publish: an event has no Topic: want one such as Job")
+	panicUnless(e.Topic != "", "Publish: an event has no Topic: want one such as Job")
 	encoded := json.RawMessage("{}")
 	if e.Object != nil {
 		var err error
 		encoded, err = json.Marshal(e.Object)
-		demand(err == nil, "Publish: the Object of %s %q: %v", e.Topic, e.Key, err)
+		panicUnless(err == nil, "Publish: the Object of %s %q: %v", e.Topic, e.Key, err)
 	}
 	return storedEvent{
 		topic: e.Topic, kind: e.Type, key: e.Key, namespace: e.Namespace,
@@ -91,10 +91,10 @@ func (e Event) stored() storedEvent {
 //
 // It panics if the namespace already exists, or if Nomad would reject the name.
 func (c *Cluster) AddNamespace(name string) {
-	demand(namespaceForm.MatchString(name), "AddNamespace(%q): want 1 to 128 letters, digits and hyphens", name)
+	panicUnless(namespaceForm.MatchString(name), "AddNamespace(%q): want 1 to 128 letters, digits and hyphens", name)
 	mu.Lock()
 	defer mu.Unlock()
-	demand(!slices.Contains(c.events.namespaceNames(), name), "AddNamespace(%q): it exists already", name)
+	panicUnless(!slices.Contains(c.events.namespaceNames(), name), "AddNamespace(%q): it exists already", name)
 	c.events.index++
 	c.events.namespaces = append(c.events.namespaces, namespace{name, c.events.index})
 }

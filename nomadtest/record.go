@@ -19,9 +19,9 @@ import (
 // maxRecord is how many requests an agent remembers, maxRequestBody how much of each it reads, and maxNoted how much it
 // remembers of a response that reports a failure.
 const (
-	maxRecord      = 10_000
+	maxRequests    = 10_000
 	maxRequestBody = 4 << 20
-	maxNoted       = 200
+	maxMessage     = 200
 )
 
 // Request is a request to an agent, with the status of its response. When it is printed or encoded as JSON, headers and
@@ -56,7 +56,7 @@ func (r Request) String() string {
 	if r.Fault {
 		text += " (fault)"
 	}
-	return r.clean(text)
+	return r.sanitize(text)
 }
 
 // shownParameters are those that agents know. Others may hold anything.
@@ -79,7 +79,7 @@ func (r Request) shownQuery() string {
 }
 
 // clean returns text on one line, without the secrets of the request.
-func (r Request) clean(text string) string {
+func (r Request) sanitize(text string) string {
 	return show.Message(show.Redact(text, r.Token.Reveal()), 1<<10)
 }
 
@@ -99,7 +99,7 @@ func (r Request) MarshalJSON() ([]byte, error) {
 		Query  string    `json:"query,omitempty"`
 		Status int       `json:"status,omitzero"`
 		Fault  bool      `json:"fault,omitzero"`
-	}{r.Time, r.clean(r.Method), r.clean(r.Path), r.clean(r.shownQuery()), r.Status, r.Fault})
+	}{r.Time, r.sanitize(r.Method), r.sanitize(r.Path), r.sanitize(r.shownQuery()), r.Status, r.Fault})
 }
 
 // failed reports whether the test that sent the request may have failed for it.
@@ -136,7 +136,7 @@ func (r *record) ForgetRequests() {
 func isProbe(r *http.Request) bool { return r.Header.Get(agentconn.ProbeHeader) != "" }
 
 // remember reads a request's body and keeps the request. What is written to the writer that it gives is noted with it.
-func (r *record) remember(w http.ResponseWriter, from *http.Request) *recorder {
+func (r *record) recordRequest(w http.ResponseWriter, from *http.Request) *recorder {
 	var body []byte
 	if from.Body != nil && from.Body != http.NoBody {
 		body, _ = io.ReadAll(io.LimitReader(from.Body, maxRequestBody))
@@ -151,18 +151,18 @@ func (r *record) remember(w http.ResponseWriter, from *http.Request) *recorder {
 	defer r.mu.Unlock()
 	switch {
 	case isProbe(from):
-	case len(r.requests) < maxRecord:
+	case len(r.requests) < maxRequests:
 		r.requests = append(r.requests, request)
 	default:
 		r.requests[r.oldest] = request
-		r.oldest = (r.oldest + 1) % maxRecord
+		r.oldest = (r.oldest + 1) % maxRequests
 	}
-	return &recorder{through{w}, &r.mu, request}
+	return &recorder{wrappedWriter{w}, &r.mu, request}
 }
 
 // recorder notes a response in the record of its request.
 type recorder struct {
-	through
+	wrappedWriter
 	mu      *sync.Mutex
 	request *Request // guarded by mu
 }
@@ -171,24 +171,24 @@ func (r *recorder) WriteHeader(status int) {
 	if status == http.StatusNotFound && r.Header().Get("Vary") == "" { // A fault's 404 stands for the agent's. Without this, it is taken for a proxy's.
 		r.Header().Set("Vary", "Accept-Encoding")
 	}
-	r.note(status, nil)
+	r.recordResponse(status, nil)
 	r.ResponseWriter.WriteHeader(status)
 }
 
 func (r *recorder) Write(p []byte) (int, error) {
-	r.note(http.StatusOK, p)
+	r.recordResponse(http.StatusOK, p)
 	return r.ResponseWriter.Write(p)
 }
 
 // note keeps the first status, and the begin of a body that says what failed.
-func (r *recorder) note(status int, body []byte) {
+func (r *recorder) recordResponse(status int, body []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.request.Status == 0 && status >= 200 {
 		r.request.Status = status
 	}
 	if r.request.Status >= 400 && r.request.message == "" && r.Header().Get("Content-Encoding") == "" {
-		r.request.message = string(body[:min(len(body), maxNoted)])
+		r.request.message = string(body[:min(len(body), maxMessage)])
 	}
 }
 
@@ -196,7 +196,7 @@ func (r *recorder) note(status int, body []byte) {
 // when the handler returns.
 func (r *recorder) end(complete bool) {
 	if complete {
-		r.note(http.StatusOK, nil)
+		r.recordResponse(http.StatusOK, nil)
 		return
 	}
 	r.mu.Lock()
@@ -205,7 +205,7 @@ func (r *recorder) end(complete bool) {
 }
 
 // fault notes that the request met a fault.
-func (r *recorder) fault() {
+func (r *recorder) markFault() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.request.Fault = true

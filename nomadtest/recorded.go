@@ -28,7 +28,7 @@ var constants = sync.OnceValue(func() map[string]json.RawMessage { return record
 func constant(name string) json.RawMessage { return constants()[name] }
 
 // selves are the recorded responses to /v1/agent/self, by version.
-var selves = sync.OnceValue(func() map[string]map[string]json.RawMessage {
+var selfRecordings = sync.OnceValue(func() map[string]map[string]json.RawMessage {
 	all := map[string]map[string]json.RawMessage{}
 	for _, file := range must(recordings.ReadDir("recorded")) {
 		if version := strings.TrimSuffix(file.Name(), ".json"); version != "constants" {
@@ -40,24 +40,26 @@ var selves = sync.OnceValue(func() map[string]map[string]json.RawMessage {
 
 // selfOf returns a part of the response of a version. If it was not recorded, that is the response of another version of its
 // series, such as 1.9, or else of the last recorded one before it. The first versions of a series have most of what its last one has.
-func selfOf(version, part string) (out object) {
-	byAge := func(a, b string) int { return slices.Compare(numbersOf(a), numbersOf(b)) }
-	isOfSeries := func(recorded string) bool { return slices.Equal(numbersOf(recorded)[:2], numbersOf(version)[:2]) }
-	versions := slices.SortedFunc(slices.Values(sortedKeys(selves())), byAge)
+func recordedSelf(version, part string) (out object) {
+	byAge := func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) }
+	isOfSeries := func(recorded string) bool {
+		return slices.Equal(versionNumbers(recorded)[:2], versionNumbers(version)[:2])
+	}
+	versions := slices.SortedFunc(slices.Values(sortedKeys(selfRecordings())), byAge)
 	use := versions[0]
 	for _, recorded := range versions {
 		if byAge(recorded, version) <= 0 || isOfSeries(recorded) && !isOfSeries(use) {
 			use = recorded
 		}
 	}
-	decoder := json.NewDecoder(bytes.NewReader(selves()[use][part]))
+	decoder := json.NewDecoder(bytes.NewReader(selfRecordings()[use][part]))
 	decoder.UseNumber() // 80.0 stays 80.0
 	err := decoder.Decode(&out)
 	return must(out, err)
 }
 
 // numbersOf are the three numbers of a version, without what is after them, such as -beta.1 or +ent.
-func numbersOf(version string) (numbers []int) {
+func versionNumbers(version string) (numbers []int) {
 	version, _, _ = strings.Cut(version, "+")
 	version, _, _ = strings.Cut(version, "-")
 	for part := range strings.SplitSeq(version, ".") {

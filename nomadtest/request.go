@@ -40,28 +40,28 @@ func (a *machine) parse(r *http.Request) (query, error) {
 		if !q.stale {
 			var err error
 			if q.stale, err = strconv.ParseBool(stale[0]); err != nil {
-				return q, refusef(400, "Expect `true` or `false` for `stale` query string parameter")
+				return q, errorf(400, "Expect `true` or `false` for `stale` query string parameter")
 			}
 		}
 	}
 	if text := values.Get("per_page"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 32)
 		if err != nil && a.atLeast(1, 8) {
-			return q, refusef(400, "Expect a number for `per_page` query string parameter")
+			return q, errorf(400, "Expect a number for `per_page` query string parameter")
 		}
 		q.perPage = int(n)
 	}
 	if text := values.Get("wait"); text != "" {
 		wait, err := time.ParseDuration(text)
 		if err != nil {
-			return q, refusef(400, "Invalid wait time")
+			return q, errorf(400, "Invalid wait time")
 		}
 		q.wait = wait
 	}
 	if text := values.Get("index"); text != "" {
 		index, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
-			return q, refusef(400, "Invalid index")
+			return q, errorf(400, "Invalid index")
 		}
 		q.index = index
 	}
@@ -75,8 +75,8 @@ func isWrite(r *http.Request) bool {
 // writeRefusal responds to an invalid query parameter, for endpoints that then continue with the request.
 //
 // It is called without the lock, because writing can block.
-func writeRefusal(w http.ResponseWriter, complaint error) {
-	if f, ok := complaint.(*refusal); ok {
+func writeResponseError(w http.ResponseWriter, err error) {
+	if f, ok := err.(*responseError); ok {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.WriteHeader(f.status)
 		w.Write([]byte(f.text))
@@ -101,36 +101,36 @@ func decodeBody(r *http.Request, into any, as string) error {
 // uuidKey parses an ID as Nomad's state store does. Hyphens and case are ignored.
 func uuidKey(id string, whole bool) (string, error) {
 	if whole && len(id) != 36 {
-		return "", refusef(500, "UUID must be 36 characters")
+		return "", errorf(500, "UUID must be 36 characters")
 	}
 	if n := strings.Count(id, "-"); n > 4 {
-		return "", refusef(500, `UUID should have maximum of 4 "-"; got %d`, n)
+		return "", errorf(500, `UUID should have maximum of 4 "-"; got %d`, n)
 	}
 	digits := strings.ReplaceAll(id, "-", "")
 	if len(digits)%2 != 0 {
-		return "", refusef(500, "Input (without hyphens) must be even length")
+		return "", errorf(500, "Input (without hyphens) must be even length")
 	}
 	key, err := hex.DecodeString(digits)
 	if err != nil {
-		return "", refusef(500, "Invalid UUID: %v", err)
+		return "", errorf(500, "Invalid UUID: %v", err)
 	}
 	return string(key), nil
 }
 
-func boolOf(text, complaint string) (bool, error) {
+func boolOf(text, message string) (bool, error) {
 	if text == "" {
 		return false, nil
 	}
 	value, err := strconv.ParseBool(text)
 	if err != nil {
-		return false, refusef(400, "%s: %v", complaint, err)
+		return false, errorf(400, "%s: %v", message, err)
 	}
 	return value, nil
 }
 
-func boolFrom(query url.Values, name, complaint string) (bool, error) {
+func boolFrom(query url.Values, name, message string) (bool, error) {
 	text := query.Get(name)
-	return boolOf(text, fmt.Sprintf("%s: Failed to parse value of %q (%s) as a bool", complaint, name, text))
+	return boolOf(text, fmt.Sprintf("%s: Failed to parse value of %q (%s) as a bool", message, name, text))
 }
 
 // tokenOf returns the token of a request, from X-Nomad-Token or Authorization.

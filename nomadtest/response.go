@@ -12,34 +12,34 @@ import (
 )
 
 // refusal is an error response in plain text, as agents send it.
-type refusal struct {
+type responseError struct {
 	status int
 	text   string
-	kind   refusalKind
+	kind   errorKind
 }
 
-func (f *refusal) Error() string { return f.text }
+func (f *responseError) Error() string { return f.text }
 
 // refusalKind is how an error changes when agents forward it.
-type refusalKind int
+type errorKind int
 
 const (
-	plainKind refusalKind = iota // each agent that forwards it adds a prefix
-	codedKind                    // keeps its status and message
+	plainKind errorKind = iota // each agent that forwards it adds a prefix
+	codedKind                  // keeps its status and message
 )
 
-func refusef(status int, format string, args ...any) error {
-	return &refusal{status: status, text: fmt.Sprintf(format, args...)}
+func errorf(status int, format string, args ...any) error {
+	return &responseError{status: status, text: fmt.Sprintf(format, args...)}
 }
 
 // codedf returns an error that keeps its status and message when agents forward it.
-func codedf(status int, format string, args ...any) error {
-	return &refusal{status: status, text: fmt.Sprintf(format, args...), kind: codedKind}
+func codedErrorf(status int, format string, args ...any) error {
+	return &responseError{status: status, text: fmt.Sprintf(format, args...), kind: codedKind}
 }
 
 // invalidMethod is the response to a wrong HTTP method (405). Agents send the same message when the agent has the wrong
 // role (501).
-func invalidMethod(status int) error { return refusef(status, "Invalid method") }
+func invalidMethod(status int) error { return errorf(status, "Invalid method") }
 
 const (
 	permissionDenied = "Permission denied"
@@ -55,20 +55,20 @@ const noLeader = "No cluster leader"
 const noRegion = "No path to region"
 
 // errNoEndpoint is the response to a path that the agent's version does not have.
-var errNoEndpoint = refusef(404, "")
+var errNoEndpoint = errorf(404, "")
 
 // notImitated is the response to a request that real agents know. It is not 404: a program could take that for the absence
 // of what it asked for.
 func notImitated(r *http.Request) error {
-	return refusef(http.StatusNotImplemented, "nomadtest does not imitate %s %s. Give the agent a response: "+
+	return errorf(http.StatusNotImplemented, "nomadtest does not imitate %s %s. Give the agent a response: "+
 		"agent.Inject(nomadtest.Status(200, `{}`), nomadtest.On(%q))", r.Method, r.URL.Path, r.URL.Path)
 }
 
 var (
-	errPermission = refusef(403, permissionDenied)
-	errNoACLs     = refusef(400, "ACL support disabled")
-	errNoLeader   = refusef(500, noLeader)
-	errNoRegion   = refusef(500, noRegion)
+	errPermission = errorf(403, permissionDenied)
+	errNoACLs     = errorf(400, "ACL support disabled")
+	errNoLeader   = errorf(500, noLeader)
+	errNoRegion   = errorf(500, noRegion)
 
 	// errNotRegistered is no response: until a client has registered with a server, it does not respond to what it
 	// would ask one for.
@@ -76,17 +76,17 @@ var (
 )
 
 // errEnded is the response of a log stream to an invalid token: status 200 and no data.
-var errEnded = refusef(http.StatusOK, "")
+var errEmptyStream = errorf(http.StatusOK, "")
 
-var errTwoTargets = refusef(400, "Cannot target node and server simultaneously")
+var errTwoTargets = errorf(400, "Cannot target node and server simultaneously")
 
 // remote returns an error from another agent as this agent reports it.
-func remote(err error) error {
-	f, ok := errors.AsType[*refusal](err)
+func forwardedError(err error) error {
+	f, ok := errors.AsType[*responseError](err)
 	if !ok || f.kind == codedKind || f.text == permissionDenied {
 		return err
 	}
-	return &refusal{status: f.status, text: "rpc error: " + f.text}
+	return &responseError{status: f.status, text: "rpc error: " + f.text}
 }
 
 // writeError writes an error response.
@@ -94,7 +94,7 @@ func remote(err error) error {
 // An error that other agents passed on has a prefix. Agents recognize a permission error by the end of its message.
 func (a *machine) writeError(w http.ResponseWriter, err error) {
 	status, text := http.StatusInternalServerError, err.Error()
-	if f, ok := err.(*refusal); ok {
+	if f, ok := err.(*responseError); ok {
 		status = f.status
 	}
 	if status == http.StatusInternalServerError && strings.HasSuffix(text, permissionDenied) {
@@ -111,7 +111,7 @@ func (a *machine) writeError(w http.ResponseWriter, err error) {
 type handler func(a *machine, r *http.Request) (any, error)
 
 // decide calls a handler with the lock held. It aborts the request if the agent is stopped.
-func (a *machine) decide(serve handler, r *http.Request) (any, error) {
+func (a *machine) callLocked(serve handler, r *http.Request) (any, error) {
 	mu.Lock()
 	defer mu.Unlock()
 	if !a.running {

@@ -10,25 +10,25 @@ import (
 
 // accept returns the error response to a request that an endpoint does not take: for its path, its method, the agent's
 // role or the token.
-func (a *machine) accept(t endpoint, r *http.Request) error {
+func (a *machine) checkRequest(target endpoint, r *http.Request) error {
 	get, write := r.Method == http.MethodGet, isWrite(r)
 	switch {
-	case t.serve == nil && t.stream == nil:
+	case target.serve == nil && target.stream == nil:
 		return errNoEndpoint
-	case t.role == schedulerRole && !a.server:
-		return refusef(400, "Server only endpoint")
-	case t.takes == readsOnly && (write || r.Method == http.MethodDelete):
+	case target.role == schedulerRole && !a.server:
+		return errorf(400, "Server only endpoint")
+	case target.methods == readsOnly && (write || r.Method == http.MethodDelete):
 		return notImitated(r)
-	case t.takes != anyMethod && !(get && t.takes != writes) && !(write && t.takes >= writes):
+	case target.methods != anyMethod && !(get && target.methods != writes) && !(write && target.methods >= writes):
 		return invalidMethod(405)
-	case t.role == serverRole && !a.server, t.role == clientRole && !a.client:
+	case target.role == serverRole && !a.server, target.role == clientRole && !a.client:
 		return invalidMethod(501)
-	case t.need == free:
+	case target.need == noPermission:
 		return nil
-	case t.takes != anyMethod && write:
-		return a.authorize(r, t.how, agentWrite)
+	case target.methods != anyMethod && write:
+		return a.authorize(r, target.how, agentWrite)
 	}
-	return a.authorize(r, t.how, t.need)
+	return a.authorize(r, target.how, target.need)
 }
 
 // authenticate checks the token of a request to the task API on the unix socket. It reports whether the request may continue, and
@@ -38,11 +38,11 @@ func (a *machine) accept(t endpoint, r *http.Request) error {
 // every failure of that call, such as an election.
 func (a *machine) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	if _, err := a.parse(r); err != nil {
-		writeRefusal(w, err)
+		writeResponseError(w, err)
 		return false
 	}
 	if tokenOf(r) == "" {
-		writeRefusal(w, refusef(401, "Unauthorized"))
+		writeResponseError(w, errorf(401, "Unauthorized"))
 		return false
 	}
 	status, err := a.awaitRegistered((*machine).whoAmI, r)
@@ -50,16 +50,16 @@ func (a *machine) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	case err == nil && status == allowed:
 		return true
 	case err == nil && status == unknown:
-		writeRefusal(w, refusef(403, "Forbidden"))
+		writeResponseError(w, errorf(403, "Forbidden"))
 	default:
-		writeRefusal(w, refusef(500, "Server error authenticating request\n"))
+		writeResponseError(w, errorf(500, "Server error authenticating request\n"))
 	}
 	return false
 }
 
 // whoAmI returns the tokenStatus of a request, as seen by the leader of the request's region, or by any of its servers for a stale query.
 func (a *machine) whoAmI(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		return a.tokenChecker(server).checkToken(r, anyToken), nil
 	})
 }
@@ -81,27 +81,27 @@ func (a *machine) route(r *http.Request) endpoint {
 	case !a.has(endpoints[pattern]):
 		return endpoint{}
 	case pattern == "/" && r.URL.Path != "/":
-		return endpoint{serve: (*machine).serveOther, takes: anyMethod}
+		return endpoint{serve: (*machine).serveOther, methods: anyMethod}
 	case !isClean:
 		redirect := func(_ *machine, w http.ResponseWriter, r *http.Request) error {
 			handler.ServeHTTP(w, r)
 			return nil
 		}
-		return endpoint{stream: redirect, takes: anyMethod}
+		return endpoint{stream: redirect, methods: anyMethod}
 	}
 	return found
 }
 
 // serveOther handles all paths for which there is no endpoint. Nomad has none either where others are imitated.
 func (a *machine) serveOther(r *http.Request) (any, error) {
-	if !strings.HasPrefix(r.URL.Path, "/v1/") || imitated.MatchString(r.URL.Path) {
+	if !strings.HasPrefix(r.URL.Path, "/v1/") || fullySimulated.MatchString(r.URL.Path) {
 		return nil, errNoEndpoint
 	}
 	return nil, notImitated(r)
 }
 
 // imitated matches the paths of all endpoints whose kind is imitated as a whole.
-var imitated = regexp.MustCompile(`^/v1/(agent|status|regions|nodes|node)(/|$)`)
+var fullySimulated = regexp.MustCompile(`^/v1/(agent|status|regions|nodes|node)(/|$)`)
 
 // logRequest logs a finished request if the log is being streamed.
 func (a *machine) logRequest(r *http.Request, began time.Time) {
@@ -113,17 +113,17 @@ func (a *machine) logRequest(r *http.Request, began time.Time) {
 }
 
 // answer writes the agent's own response, without faults.
-func (a *machine) answer(w http.ResponseWriter, r *http.Request) {
+func (a *machine) serveEndpoint(w http.ResponseWriter, r *http.Request) {
 	target := a.route(r)
 	var result any
-	err := a.accept(target, r)
+	err := a.checkRequest(target, r)
 	switch {
 	case err != nil:
 	case target.stream != nil:
 		for err = target.stream(a, w, r); err == errNotRegistered; err = target.stream(a, w, r) {
 			pause(r, pollInterval)
 		}
-		_, end := a.mustRun(r)
+		_, end := a.beginRequest(r)
 		end()
 	case target.serve != nil:
 		result, err = a.awaitRegistered(target.serve, r)
@@ -132,13 +132,13 @@ func (a *machine) answer(w http.ResponseWriter, r *http.Request) {
 		m.writeHeaders(w.Header())
 		result = m.body
 		if m.status != 0 {
-			err = refusef(m.status, "%s", m.message)
+			err = errorf(m.status, "%s", m.message)
 		}
 	}
 	switch {
 	case err == errNoEndpoint:
 		w.WriteHeader(http.StatusNotFound)
-	case err == errEnded:
+	case err == errEmptyStream:
 		w.Header().Set("Content-Type", "application/json")
 	case err != nil:
 		a.writeError(w, err)
@@ -163,11 +163,11 @@ func (a *machine) awaitRegistered(serve handler, r *http.Request) (any, error) {
 // A request with an index waits for newer state or for the wait time of the request. With real delays, a request that
 // needs a leader first waits for one.
 func (a *machine) await(serve handler, r *http.Request) (any, error) {
-	result, err := a.decide(serve, r)
+	result, err := a.callLocked(serve, r)
 	if err != nil && a.realDelays && strings.HasSuffix(err.Error(), noLeader) {
 		for until := time.Now().Add(leaderWait); err != nil && strings.HasSuffix(err.Error(), noLeader) && time.Now().Before(until); {
 			pause(r, leaderWait/100)
-			result, err = a.decide(serve, r)
+			result, err = a.callLocked(serve, r)
 		}
 	}
 	q, invalid := a.parse(r)
@@ -180,7 +180,7 @@ func (a *machine) await(serve handler, r *http.Request) (any, error) {
 	until := time.Now().Add(q.wait + q.wait/16) // real agents add up to a sixteenth, and a program has to wait for that
 	for time.Now().Before(until) {
 		pause(r, min(time.Until(until), pollInterval))
-		result, err = a.decide(serve, r)
+		result, err = a.callLocked(serve, r)
 		if m, ok := result.(withMeta); !ok || err != nil || uint64(m.index) > q.index {
 			break
 		}
@@ -198,7 +198,7 @@ const (
 //
 // Otherwise it returns the request with a context that ends when the agent stops, and a function that releases the
 // context.
-func (a *machine) mustRun(r *http.Request) (*http.Request, func()) {
+func (a *machine) beginRequest(r *http.Request) (*http.Request, func()) {
 	mu.Lock()
 	defer mu.Unlock()
 	if !a.running {

@@ -15,7 +15,7 @@ func (a *machine) readState(r *http.Request, need permission, read func(server *
 		return nil, err
 	}
 	return callServer(a, func(server *machine) (any, error) {
-		return consistently(server, q, func(server *machine) (any, error) {
+		return callLeader(server, q, func(server *machine) (any, error) {
 			if a.tokenChecker(server).checkToken(r, need) != allowed {
 				return nil, errPermission
 			}
@@ -41,7 +41,7 @@ func callServer[T any](a *machine, call func(server *machine) (T, error)) (T, er
 	server := a.upstream()
 	if server == nil {
 		var none T
-		if !a.hadServer {
+		if !a.hasRegistered {
 			return none, errNotRegistered
 		}
 		return none, a.noUpstream()
@@ -50,17 +50,17 @@ func callServer[T any](a *machine, call func(server *machine) (T, error)) (T, er
 	if err != nil {
 		a.moveToEnd(server)
 	}
-	return out, remote(err)
+	return out, forwardedError(err)
 }
 
 // noUpstream returns the error of a client without a reachable server.
 func (a *machine) noUpstream() error {
 	if len(a.servers) == 0 {
-		return refusef(500, "no servers")
+		return errorf(500, "no servers")
 	}
 	first := a.servers[0]
 	a.servers = append(slices.Clone(a.servers[1:]), first)
-	return refusef(500, "rpc error: failed to get conn: dial tcp %s: connect: connection refused", first)
+	return errorf(500, "rpc error: failed to get conn: dial tcp %s: connect: connection refused", first)
 }
 
 // moveToEnd moves a server to the end of a client's list. Clients do this after any error.
@@ -72,7 +72,7 @@ func (a *machine) moveToEnd(server *machine) {
 }
 
 // inRegion calls a server of a region.
-func inRegion[T any](server *machine, region string, call func(*machine) (T, error)) (T, error) {
+func callInRegion[T any](server *machine, region string, call func(*machine) (T, error)) (T, error) {
 	if region == server.region {
 		return call(server)
 	}
@@ -82,12 +82,12 @@ func inRegion[T any](server *machine, region string, call func(*machine) (T, err
 		return none, errNoRegion
 	}
 	out, err := call(there[0])
-	return out, remote(err)
+	return out, forwardedError(err)
 }
 
 // consistently calls the leader of the requested region, or any of its servers for a stale read.
-func consistently[T any](server *machine, q query, call func(*machine) (T, error)) (T, error) {
-	return inRegion(server, q.region, func(server *machine) (T, error) {
+func callLeader[T any](server *machine, q query, call func(*machine) (T, error)) (T, error) {
+	return callInRegion(server, q.region, func(server *machine) (T, error) {
 		if q.stale {
 			return call(server)
 		}
@@ -100,7 +100,7 @@ func consistently[T any](server *machine, q query, call func(*machine) (T, error
 			return call(server)
 		}
 		out, err := call(leader)
-		return out, remote(err)
+		return out, forwardedError(err)
 	})
 }
 
@@ -111,7 +111,7 @@ func (a *machine) isLocalNode(id string) bool { return a.client && id == a.node 
 func (a *machine) findNode(id string) (node, server *machine, err error) {
 	key, err := uuidKey(id, true)
 	if err != nil {
-		return nil, nil, codedf(500, "node lookup failed: index error: %v", err)
+		return nil, nil, codedErrorf(500, "node lookup failed: index error: %v", err)
 	}
 	for _, n := range a.pool.nodes(a.region) {
 		if own, _ := uuidKey(n.machine.node, true); own == key {
@@ -119,10 +119,10 @@ func (a *machine) findNode(id string) (node, server *machine, err error) {
 			if server := n.upstream(); n.machine.node == id && n.running && server != nil && server.pool == a.pool {
 				return n.machine, server, nil
 			}
-			return nil, nil, codedf(404, "No path to node")
+			return nil, nil, codedErrorf(404, "No path to node")
 		}
 	}
-	return nil, nil, codedf(404, "Unknown node %q", id)
+	return nil, nil, codedErrorf(404, "Unknown node %q", id)
 }
 
 // serverNamed returns the server that a request names, which can be the agent itself.
@@ -142,30 +142,30 @@ func (a *machine) serverNamed(name, region string) (*machine, error) {
 			return s, nil
 		}
 	}
-	return nil, refusef(500, "unknown Nomad server %s", name)
+	return nil, errorf(500, "unknown Nomad server %s", name)
 }
 
 // destination is the target of a request: a node, a server or neither.
 type destination struct {
 	node, server string
 	region       string
-	each         func(server *machine) error // check by each server that forwards the request, or nil
+	check        func(server *machine) error // check by each server that forwards the request, or nil
 }
 
 // allowedBy returns an error if a server's check rejects the request.
 func (to destination) allowedBy(server *machine) error {
-	if to.each == nil {
+	if to.check == nil {
 		return nil
 	}
-	return to.each(server)
+	return to.check(server)
 }
 
 // reach returns the target agent of a request that a server has received.
-func (a *machine) reach(to destination) (*machine, error) {
+func (a *machine) findTarget(to destination) (*machine, error) {
 	if err := to.allowedBy(a); err != nil {
 		return nil, err
 	}
-	return inRegion(a, to.region, func(a *machine) (*machine, error) {
+	return callInRegion(a, to.region, func(a *machine) (*machine, error) {
 		if err := to.allowedBy(a); err != nil {
 			return nil, err
 		}
@@ -183,12 +183,12 @@ func (a *machine) reach(to destination) (*machine, error) {
 		if err != nil || server == a {
 			return server, err
 		}
-		return server, remote(to.allowedBy(server))
+		return server, forwardedError(to.allowedBy(server))
 	})
 }
 
 // mayDebug returns an error unless enable_debug or ACLs are on.
-func (a *machine) mayDebug() error {
+func (a *machine) checkDebugAllowed() error {
 	if !a.acls && !a.debug {
 		return errPermission
 	}

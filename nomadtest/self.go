@@ -28,7 +28,7 @@ func (a *machine) serveSelf(*http.Request) (any, error) {
 
 // configuration is the recorded configuration, with the agent's own values.
 func (a *machine) configuration() object {
-	config := selfOf(a.version, "config")
+	config := recordedSelf(a.version, "config")
 	set := func(path string, value any) {
 		at, keys := config, strings.Split(path, ".")
 		for _, key := range keys[:len(keys)-1] {
@@ -72,19 +72,19 @@ func (a *machine) configuration() object {
 
 // stats are the recorded statistics, with those that change.
 func (a *machine) stats() object {
-	stats := selfOf(a.version, "stats")
+	stats := recordedSelf(a.version, "stats")
 	maps.Copy(stats["runtime"].(object), object{
 		"arch": runtime.GOARCH, "kernel.name": runtime.GOOS, "version": runtime.Version(), "goroutines": strconv.Itoa(runtime.NumGoroutine()),
 	})
 	if a.server {
-		a.countServer(stats)
+		a.addServerStats(stats)
 	} else {
 		stats = object{"runtime": stats["runtime"]}
 	}
 	if a.client {
 		a.heartbeat()
 		ttl := "0s"
-		if a.registered() {
+		if a.hadFirstHeartbeat() {
 			ttl = "17.5s"
 		}
 		stats["client"] = object{
@@ -95,7 +95,7 @@ func (a *machine) stats() object {
 	return stats
 }
 
-func (a *machine) countServer(stats object) {
+func (a *machine) addServerStats(stats object) {
 	r := a.pool.raft(a.region)
 	leaderAddr, state, contact := "", "Follower", "never"
 	if len(r.voters) > 0 {

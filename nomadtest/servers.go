@@ -29,12 +29,12 @@ func (a *machine) upstream() *machine {
 // registerClients notes which clients have registered with a server. It is called before a server can be lost.
 func registerClients() {
 	for _, a := range registry {
-		a.hadServer = a.hadServer || a.client && a.running && a.upstream() != nil
+		a.hasRegistered = a.hasRegistered || a.client && a.running && a.upstream() != nil
 	}
 }
 
 // worksFor reports whether a client is connected to a server of the pool.
-func (a *machine) worksFor(p *pool) bool {
+func (a *machine) isConnectedTo(p *pool) bool {
 	server := a.upstream()
 	return server != nil && server.pool == p
 }
@@ -43,7 +43,7 @@ func (a *machine) worksFor(p *pool) bool {
 const firstHeartbeat = 15 * time.Second
 
 // registered reports whether a client has had its first heartbeat.
-func (a *machine) registered() bool {
+func (a *machine) hadFirstHeartbeat() bool {
 	return !a.server || !a.realDelays || time.Since(a.started) > firstHeartbeat
 }
 
@@ -51,7 +51,7 @@ func (a *machine) registered() bool {
 const heartbeatInterval = 15 * time.Second
 
 // now returns the agent's time.
-func (a *machine) now() time.Time { return time.Now().Add(a.ahead) }
+func (a *machine) now() time.Time { return time.Now().Add(a.clockOffset) }
 
 // heartbeat renews a client's list of servers if the heartbeat is due.
 //
@@ -61,7 +61,7 @@ func (a *machine) heartbeat() {
 	if !a.client || !a.running {
 		return
 	}
-	if !a.registered() {
+	if !a.hadFirstHeartbeat() {
 		a.servers = []string{a.rpcAddr(), a.rpcAddr()}
 		return
 	}
@@ -74,33 +74,33 @@ func (a *machine) heartbeat() {
 		renewed = append(renewed, other.rpcAddr())
 	}
 	now := a.now()
-	due := !now.Before(a.nextBeat)
-	if !a.realDelays && !a.slowBeat {
+	due := !now.Before(a.nextHeartbeat)
+	if !a.realDelays && !a.strictHeartbeat {
 		due = due || !slices.Equal(renewed, a.learned)
 	}
 	if due {
-		a.servers, a.learned, a.nextBeat = renewed, renewed, now.Add(heartbeatInterval)
+		a.servers, a.learned, a.nextHeartbeat = renewed, renewed, now.Add(heartbeatInterval)
 	}
 }
 
 // setServers replaces a client's list of servers by the reachable servers at addresses. It returns an error if none is
 // reachable.
 func (a *machine) setServers(addresses []string) error {
-	var good, faults []string
+	var reachable, problems []string
 	for _, address := range addresses {
 		host, port, err := net.SplitHostPort(address)
 		if err != nil && strings.Contains(err.Error(), "missing port") {
 			host, port, err = address, "4647", nil
 		}
 		if err != nil {
-			faults = append(faults, err.Error())
+			problems = append(problems, err.Error())
 			continue
 		}
 		if n, err := strconv.Atoi(port); err != nil {
-			faults = append(faults, fmt.Sprintf("lookup tcp/%s: unknown port", port))
+			problems = append(problems, fmt.Sprintf("lookup tcp/%s: unknown port", port))
 			continue
 		} else if n < 0 || n > 65535 {
-			faults = append(faults, fmt.Sprintf("address %s: invalid port", port))
+			problems = append(problems, fmt.Sprintf("address %s: invalid port", port))
 			continue
 		}
 		if host == "localhost" {
@@ -109,28 +109,28 @@ func (a *machine) setServers(addresses []string) error {
 		resolved := net.JoinHostPort(host, port)
 		switch other := registry[resolved]; {
 		case host != "" && net.ParseIP(host) == nil:
-			faults = append(faults, noSuchHost(host))
+			problems = append(problems, noSuchHost(host))
 		case other != nil && other.server && a.reaches(other) && resolved == other.serfAddr():
-			faults = append(faults, fmt.Sprintf("Server at address %s failed ping: rpc error: EOF", resolved))
+			problems = append(problems, fmt.Sprintf("Server at address %s failed ping: rpc error: EOF", resolved))
 		case other == nil || !other.server || !a.reaches(other) || resolved != other.rpcAddr():
-			faults = append(faults, fmt.Sprintf("Server at address %s failed ping: rpc error: failed to get conn: "+
+			problems = append(problems, fmt.Sprintf("Server at address %s failed ping: rpc error: failed to get conn: "+
 				"dial tcp %s: connect: connection refused", resolved, resolved))
 		default:
-			good = append(good, resolved)
+			reachable = append(reachable, resolved)
 		}
 	}
-	if len(good) == 0 {
-		return multiError(faults)
+	if len(reachable) == 0 {
+		return multiError(problems)
 	}
 	a.heartbeat() // so that it does not replace the new list before the next heartbeat
-	a.servers = good
+	a.servers = reachable
 	return nil
 }
 
 // join merges a server's pool with the pools of the servers at addresses. It returns the number of servers that it joined,
 // and the agent's message if there are none.
 func (a *machine) join(addresses []string) (joined int, problem string) {
-	var faults []string
+	var problems []string
 	for _, address := range addresses {
 		verb := "failed"
 		if !a.atLeast(1, 11, 2) {
@@ -138,7 +138,7 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		}
 		resolved, err := a.resolveSerf(address)
 		if err != nil {
-			faults = append(faults, fmt.Sprintf("%s to resolve %s: %s", verb, address, err))
+			problems = append(problems, fmt.Sprintf("%s to resolve %s: %s", verb, address, err))
 			continue
 		}
 		other := registry[resolved]
@@ -147,31 +147,31 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		}
 		switch {
 		case other != nil && a.reaches(other) && resolved == other.rpcAddr():
-			faults = append(faults, fmt.Sprintf("%s to join %s: read tcp 127.0.0.1:50000->%s: read: connection reset by peer",
+			problems = append(problems, fmt.Sprintf("%s to join %s: read tcp 127.0.0.1:50000->%s: read: connection reset by peer",
 				verb, resolved, resolved))
 		case other == nil || !other.server || !a.reaches(other) || resolved != other.serfAddr():
-			faults = append(faults, fmt.Sprintf("%s to join %s: dial tcp %s: connect: connection refused", verb, resolved, resolved))
+			problems = append(problems, fmt.Sprintf("%s to join %s: dial tcp %s: connect: connection refused", verb, resolved, resolved))
 		case !a.pool.keyring.shares(other.pool.keyring):
-			faults = append(faults, fmt.Sprintf("%s to join %s: %s", verb, resolved, mismatch(a.pool.keyring, other.pool.keyring)))
+			problems = append(problems, fmt.Sprintf("%s to join %s: %s", verb, resolved, keyMismatch(a.pool.keyring, other.pool.keyring)))
 		case a.pool.conflict(other.pool) != "":
 			// Not Nomad's message: of two real servers with one name, one would be isolated.
-			faults = append(faults, fmt.Sprintf("%s to join %s: both pools have a server %s", verb, resolved, a.pool.conflict(other.pool)))
+			problems = append(problems, fmt.Sprintf("%s to join %s: both pools have a server %s", verb, resolved, a.pool.conflict(other.pool)))
 		default:
 			joined++
-			unite(other.pool, a.pool)
+			mergePools(other.pool, a.pool)
 		}
 	}
 	if joined == 0 {
-		return 0, multiError(faults).Error()
+		return 0, multiError(problems).Error()
 	}
-	if m := a.member(); m != nil && m.present() {
+	if m := a.member(); m != nil && m.isRunning() {
 		m.status = alive // a join refutes the status leaving
 	}
 	return joined, ""
 }
 
 // mismatch returns the error message of a server that cannot decrypt another server's gossip.
-func mismatch(mine, theirs keyring) string {
+func keyMismatch(mine, theirs keyring) string {
 	switch {
 	case theirs.primary == "":
 		return "encryption is configured but remote state is not encrypted"
@@ -242,14 +242,14 @@ func (e multiError) Error() string {
 func (p *pool) nodes(region string) []node {
 	r := p.raft(region)
 	for _, a := range registry {
-		if _, known := r.nodes[a]; !known && a.client && a.running && a.region == region && a.worksFor(p) {
+		if _, known := r.nodes[a]; !known && a.client && a.running && a.region == region && a.isConnectedTo(p) {
 			r.nodes[a] = node{machine: a}
 		}
 	}
 	nodes := slices.SortedFunc(maps.Values(r.nodes), func(a, b node) int { return cmp.Compare(a.machine.node, b.machine.node) })
 	for i, n := range nodes {
 		status := "down"
-		if n.running && n.worksFor(p) {
+		if n.running && n.isConnectedTo(p) {
 			status = "ready"
 		}
 		if n.status != status || n.runContext != n.machine.runContext {
@@ -262,7 +262,7 @@ func (p *pool) nodes(region string) []node {
 }
 
 // lastChange returns the index of a response about nodes.
-func lastChange(nodes []node) (index int) {
+func maxModifyIndex(nodes []node) (index int) {
 	for _, n := range nodes {
 		index = max(index, n.modify)
 	}

@@ -9,17 +9,17 @@ import (
 
 // serveOwnToken handles acl/token/self, with which programs find out whether a token is valid. It requires no right.
 func (a *machine) serveOwnToken(r *http.Request) (any, error) {
-	if !a.acls && !a.describesAnyCaller() {
+	if !a.acls && !a.authenticatesOwnToken() {
 		return nil, errNoACLs
 	}
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		token, err := a.tokenChecker(server).describeToken(r)
 		return withMeta{body: token, index: firstIndex, server: server}, err
 	})
 }
 
 // describesAnyCaller reports whether acl/token/self authenticates a request as other endpoints do. Older versions only look up its secret.
-func (a *machine) describesAnyCaller() bool { return a.atLeast(1, 10, 1) }
+func (a *machine) authenticatesOwnToken() bool { return a.atLeast(1, 10, 1) }
 
 // describeToken returns the document of a request's token. Its policies are named after its rights, such as agent-read.
 func (a *machine) describeToken(r *http.Request) (object, error) {
@@ -28,7 +28,7 @@ func (a *machine) describeToken(r *http.Request) (object, error) {
 	}
 	secret := strings.ToLower(tokenOf(r))
 	status := a.checkToken(r, anyToken)
-	if err := a.whyNotDescribed(secret, status); err != nil {
+	if err := a.ownTokenError(secret, status); err != nil {
 		return nil, err
 	}
 	rights, _ := a.rightsOf(secret)
@@ -43,23 +43,23 @@ func (a *machine) describeToken(r *http.Request) (object, error) {
 }
 
 // whyNotDescribed returns the error response of acl/token/self to a token, or nil.
-func (a *machine) whyNotDescribed(secret string, status tokenStatus) error {
-	if a.describesAnyCaller() {
+func (a *machine) ownTokenError(secret string, status tokenStatus) error {
+	if a.authenticatesOwnToken() {
 		switch status {
 		case unknown:
 			return errPermission
 		case malformed, expired:
-			return refusef(500, "%s", status.reason())
+			return errorf(500, "%s", status.reason())
 		}
 		return nil
 	}
 	switch {
 	case secret == "":
-		return refusef(500, "acl token lookup failed: missing secret id")
+		return errorf(500, "acl token lookup failed: missing secret id")
 	case status == unknown:
-		return codedf(404, tokenNotFound)
+		return codedErrorf(404, tokenNotFound)
 	case status == malformed:
-		return refusef(500, badUUID)
+		return errorf(500, badUUID)
 	}
 	return nil // also for a token that has expired
 }

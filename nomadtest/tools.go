@@ -27,7 +27,7 @@ func list(need permission, index int, items ...any) handler {
 }
 
 // one returns a handler for an object with a name, and responds with 404 to other names.
-func one(name string, body any, index int, missing string) handler {
+func namedObject(name string, body any, index int, missing string) handler {
 	return func(a *machine, r *http.Request) (any, error) {
 		return a.readState(r, management, func(server *machine, _ query) (any, error) {
 			if name != "" && path.Base(r.URL.Path) == name {
@@ -47,9 +47,9 @@ func (a *machine) serveJob(r *http.Request) (any, error) {
 		return list(management, 0)(a, r)
 	}
 	if strings.HasSuffix(strings.TrimPrefix(r.URL.Path, "/v1/job/"), "/deployment") {
-		return one("deployment", json.RawMessage("null"), 0, "")(a, r)
+		return namedObject("deployment", json.RawMessage("null"), 0, "")(a, r)
 	}
-	return one("", nil, 0, "job not found")(a, r)
+	return namedObject("", nil, 0, "job not found")(a, r)
 }
 
 // serveTyped handles plugins and volumes. Both lists are empty. Without a type, agents do not read any state.
@@ -74,7 +74,7 @@ func (a *machine) serveNoACL(r *http.Request) (any, error) {
 // serveMetrics handles metrics. The only metric is the agent's uptime.
 func (a *machine) serveMetrics(r *http.Request) (any, error) {
 	if r.URL.Query().Get("format") == "prometheus" {
-		return nil, refusef(415, "Prometheus is not enabled")
+		return nil, errorf(415, "Prometheus is not enabled")
 	}
 	uptime := object{"Labels": object{"host": "nomad-host"}, "Name": "nomad.runtime.uptime", "Value": time.Since(a.started).Seconds()}
 	return object{"Counters": []any{}, "Gauges": []any{uptime}, "Points": []any{}, "Samples": []any{},
@@ -86,10 +86,12 @@ func (a *machine) serveClientStats(r *http.Request) (any, error) {
 	id := r.URL.Query().Get("node_id")
 	switch {
 	case id == "" && !a.client:
-		return nil, refusef(400, "No local Node and node_id not provided")
+		return nil, errorf(400, "No local Node and node_id not provided")
 	case id != "" && !a.isLocalNode(id):
 		q, _ := a.parse(r)
-		_, err := callServer(a, func(server *machine) (*machine, error) { return server.reach(destination{node: id, region: q.region}) })
+		_, err := callServer(a, func(server *machine) (*machine, error) {
+			return server.findTarget(destination{node: id, region: q.region})
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -110,11 +112,11 @@ func (a *machine) serveSchedulerConfiguration(r *http.Request) (any, error) {
 		return nil, notImitated(r)
 	}
 	if isWrite(r) {
-		return nil, refusef(400, "Error parsing scheduler config: Request body is empty")
+		return nil, errorf(400, "Error parsing scheduler config: Request body is empty")
 	}
 	return a.readState(r, management, func(server *machine, _ query) (any, error) {
 		if server.pool.leader(server.region) == nil {
-			return nil, refusef(500, "scheduler config not initialized yet")
+			return nil, errorf(500, "scheduler config not initialized yet")
 		}
 		return withMeta{body: constant("scheduler/configuration"), index: schedulerIndex, server: server}, nil
 	})
@@ -122,7 +124,7 @@ func (a *machine) serveSchedulerConfiguration(r *http.Request) (any, error) {
 
 func (a *machine) serveRaftConfiguration(r *http.Request) (any, error) {
 	if r.Method != http.MethodGet {
-		return nil, refusef(405, "")
+		return nil, errorf(405, "")
 	}
 	return a.readState(r, management, func(s *machine, _ query) (any, error) {
 		servers := []object{}
@@ -153,24 +155,24 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 		raft, servers, voters, up := s.pool.raft(s.region), []server{}, []string{}, 0
 		raft.healthChecks++
 		for _, m := range s.pool.voters(s.region) {
-			if m.present() {
+			if m.isRunning() {
 				up++
 			}
 			// A real leader checks its followers every 2 s, and each response has another time. Here each request is such a check.
 			var contact time.Duration
-			if m.present() && !m.agent.isLeader() {
+			if m.isRunning() && !m.agent.isLeader() {
 				contact = 10*time.Millisecond + time.Duration(raft.healthChecks%10000)*time.Microsecond
 			}
 			servers = append(servers, server{
 				LastContact: contact.String(), ID: m.agent.id, Name: m.agent.fullName(), Address: m.agent.rpcAddr(), SerfStatus: m.status,
 				Version: m.agent.version, Leader: m.agent.isLeader(), LastTerm: raft.term, LastIndex: raft.index,
-				Healthy: m.present(), Voter: true, StableSince: m.agent.started.UTC().Format(time.RFC3339)})
+				Healthy: m.isRunning(), Voter: true, StableSince: m.agent.started.UTC().Format(time.RFC3339)})
 			voters = append(voters, m.agent.id)
 		}
 		out := object{"FailureTolerance": max(0, up-(len(raft.voters)/2+1)), "Healthy": up == len(servers),
 			"Leader": s.pool.leader(s.region).id, "Servers": servers, "Voters": voters}
 		if up < len(servers) {
-			return nil, codedf(429, "%s\n", must(json.Marshal(out)))
+			return nil, codedErrorf(429, "%s\n", must(json.Marshal(out)))
 		}
 		return out, nil
 	})
@@ -179,7 +181,7 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 func (a *machine) serveAutopilotConfiguration(r *http.Request) (any, error) {
 	switch {
 	case isWrite(r) && r.Body == http.NoBody:
-		return nil, refusef(400, "Error parsing autopilot config: Request body is empty")
+		return nil, errorf(400, "Error parsing autopilot config: Request body is empty")
 	case isWrite(r):
 		return nil, notImitated(r)
 	case r.Method != http.MethodGet:

@@ -160,7 +160,7 @@ type fault struct {
 	Share     float64  `json:"share,omitempty"`
 }
 
-var makers = map[string]func(f fault) nomadtest.Fault{
+var faultConstructors = map[string]func(f fault) nomadtest.Fault{
 	"delay":       func(f fault) nomadtest.Fault { return nomadtest.Delay(time.Duration(f.Delay)) },
 	"drip":        func(f fault) nomadtest.Fault { return nomadtest.Drip(f.Bytes, time.Duration(f.Delay)) },
 	"garbage":     func(fault) nomadtest.Fault { return nomadtest.Garbage() },
@@ -179,10 +179,10 @@ func (c *control) inject(r *http.Request) (any, error) {
 	if err := decode(r, &spec); err != nil {
 		return nil, err
 	}
-	maker := makers[spec.Fault]
+	newFault := faultConstructors[spec.Fault]
 	switch {
-	case maker == nil:
-		return nil, fmt.Errorf("no fault %q: there are %s", spec.Fault, strings.Join(slices.Sorted(maps.Keys(makers)), ", "))
+	case newFault == nil:
+		return nil, fmt.Errorf("no fault %q: there are %s", spec.Fault, strings.Join(slices.Sorted(maps.Keys(faultConstructors)), ", "))
 	case spec.Fault == "redirect" && spec.Location == "":
 		return nil, errors.New("the fault redirect needs a location")
 	case spec.Fault == "delay" && spec.Delay == 0:
@@ -198,7 +198,7 @@ func (c *control) inject(r *http.Request) (any, error) {
 	if spec.Share != 0 {
 		options = append(options, nomadtest.Share(spec.Share))
 	}
-	i := &injection{Injection: a.Inject(maker(spec), options...), fault: spec, agent: a.Name()}
+	i := &injection{Injection: a.Inject(newFault(spec), options...), fault: spec, agent: a.Name()}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.injections = append(c.injections, i)

@@ -31,7 +31,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	go endWithReader(os.Getppid(), os.Stdout, stop)
+	go stopWithParent(os.Getppid(), os.Stdout, stop)
 	code := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
@@ -39,7 +39,7 @@ func main() {
 
 // endWithReader calls stop when the parent process has ended, if it was the one that read the output. So a test that is
 // killed leaves no cluster behind, and what a script starts in the background runs on.
-func endWithReader(parent int, output *os.File, stop func()) {
+func stopWithParent(parent int, output *os.File, stop func()) {
 	const interval = 200 * time.Millisecond
 	info, err := output.Stat()
 	if err != nil || info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) == 0 {
@@ -187,7 +187,7 @@ type description struct {
 
 // variables are those that clients of Nomad read. Those that a client of the cluster does not need are printed as empty, so
 // that the values of the user's shell, for another cluster, do not disturb.
-var variables = []string{
+var clientVariables = []string{
 	"NOMAD_ADDR", "NOMAD_CACERT", "NOMAD_CAPATH", "NOMAD_CLIENT_CERT", "NOMAD_CLIENT_KEY", "NOMAD_HTTP_AUTH", "NOMAD_NAMESPACE",
 	"NOMAD_REGION", "NOMAD_SKIP_VERIFY", "NOMAD_TLS_SERVER_NAME", "NOMAD_TOKEN", "NOMAD_UNIX_ADDR",
 }
@@ -210,7 +210,7 @@ type tlsFiles struct {
 func (s setup) describe(cluster *nomadtest.Cluster) description {
 	agents := cluster.Agents()
 	d := description{Environment: map[string]string{}}
-	for _, name := range variables {
+	for _, name := range clientVariables {
 		d.Environment[name] = ""
 	}
 	d.Environment["NOMAD_ADDR"], d.Environment["NOMAD_REGION"] = agents[0].URL(), s.region

@@ -148,7 +148,7 @@ func statuses(t *testing.T, client *nomad.Client) map[string]nomad.MemberStatus 
 
 func TestEnvironmentIsEnoughForAClient(t *testing.T) {
 	d := start(t, "-servers", "3", "-clients", "1", "-acl", "-mutual-tls", "-version", "1.6.5", "-region", "eu")
-	for _, name := range variables { // as in the shell of somebody who uses another cluster
+	for _, name := range clientVariables { // as in the shell of somebody who uses another cluster
 		t.Setenv(name, "nonsense")
 	}
 	for name, value := range d.Environment {
@@ -237,7 +237,7 @@ func TestControl(t *testing.T) {
 	assert.Equal(t, 403., last["status"])
 	assert.Equal(t, true, last["fault"])
 
-	for name := range makers {
+	for name := range faultConstructors {
 		body := `{"fault": "` + name + `", "status": 200, "location": "/", "bytes": 1, "delay": "1ms", "endpoints": ["/nothing"]}`
 		d.succeeds(t, "PUT", "/agents/server-1/faults", body)
 	}

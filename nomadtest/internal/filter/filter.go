@@ -19,7 +19,7 @@ func Parse(filter string) (Condition, error) {
 	}
 	p := &filterParser{tokens: filterToken.FindAllString(filter, -1)}
 	passes := p.or()
-	if p.wrong || len(p.tokens) > 0 || strings.TrimSpace(filterToken.ReplaceAllString(filter, "")) != "" {
+	if p.failed || len(p.tokens) > 0 || strings.TrimSpace(filterToken.ReplaceAllString(filter, "")) != "" {
 		at := len(filter)
 		return nil, fmt.Errorf(`1:%d (%d): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_/]`, at+1, at)
 	}
@@ -43,7 +43,7 @@ func Parse(filter string) (Condition, error) {
 // It does not know any and all, which look into lists, nor selectors such as "/Meta/rack".
 type filterParser struct {
 	tokens []string
-	wrong  bool // there was a syntax error
+	failed bool // there was a syntax error
 }
 
 const filterString = "\"[^\"]*\"|`[^`]*`"
@@ -61,7 +61,7 @@ type Condition func(item object) (bool, error)
 
 // next returns the next token, and accept skips it if it is this one.
 func (p *filterParser) next() (token string) {
-	if p.wrong = p.wrong || len(p.tokens) == 0; !p.wrong {
+	if p.failed = p.failed || len(p.tokens) == 0; !p.failed {
 		token, p.tokens = p.tokens[0], p.tokens[1:]
 	}
 	return token
@@ -71,17 +71,17 @@ func (p *filterParser) accept(token string) bool {
 	return len(p.tokens) > 0 && p.tokens[0] == token && p.next() == token
 }
 
-func (p *filterParser) or() Condition  { return p.joined("or", p.and) }
-func (p *filterParser) and() Condition { return p.joined("and", p.one) }
+func (p *filterParser) or() Condition  { return p.sequence("or", p.and) }
+func (p *filterParser) and() Condition { return p.sequence("and", p.operand) }
 
 // joined parses conditions with a word between them. An item is not asked for more of them than it takes to know the
 // result.
-func (p *filterParser) joined(word string, part func() Condition) Condition {
+func (p *filterParser) sequence(word string, part func() Condition) Condition {
 	first := part()
 	if !p.accept(word) {
 		return first
 	}
-	rest := p.joined(word, part)
+	rest := p.sequence(word, part)
 	return func(item object) (bool, error) {
 		if ok, err := first(item); err != nil || ok == (word == "or") {
 			return ok, err
@@ -90,13 +90,13 @@ func (p *filterParser) joined(word string, part func() Condition) Condition {
 	}
 }
 
-func (p *filterParser) one() Condition {
+func (p *filterParser) operand() Condition {
 	switch {
 	case p.accept("not"):
-		return not(p.one())
+		return not(p.operand())
 	case p.accept("("):
 		inner := p.or()
-		p.wrong = !p.accept(")") || p.wrong
+		p.failed = !p.accept(")") || p.failed
 		return inner
 	}
 	return p.comparison()
@@ -120,7 +120,7 @@ func (p *filterParser) comparison() Condition {
 	case is && p.accept("nil"):
 		test = func(value any, _ string) (bool, error) { return value == nil, nil }
 	case is:
-		p.wrong = true
+		p.failed = true
 	case p.accept("in"):
 		test, field, operand = contains, p.next(), field
 	case p.accept("contains"):
@@ -132,10 +132,10 @@ func (p *filterParser) comparison() Condition {
 	case !negated && p.accept("=="):
 		test, operand = isEqual, p.next()
 	default:
-		p.wrong = true
+		p.failed = true
 	}
 	path := filterName.FindAllString(field, -1)
-	p.wrong = p.wrong || len(path) == 0
+	p.failed = p.failed || len(path) == 0
 	found := func(item object) (bool, error) {
 		value, err := lookUp(item, path)
 		if err != nil {
