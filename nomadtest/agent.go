@@ -52,7 +52,9 @@ func newAgent(name string, s spec, clients *clients, memory bool) *Agent {
 	if s.client {
 		a.node = idOf("client", name, s.region)
 	}
-	a.http, a.rpc, a.serf = takePort(), takePort(), takePort()
+	a.http = takePort()
+	a.rpc = takePort()
+	a.serf = takePort()
 	a.markRunning()
 	return a
 }

@@ -40,7 +40,9 @@ func newAuthority() *authority {
 func (a *authority) renew() {
 	a.key = newKey()
 	template := a.template("nomadtest authority")
-	template.IsCA, template.BasicConstraintsValid, template.KeyUsage = true, true, x509.KeyUsageCertSign
+	template.IsCA = true
+	template.BasicConstraintsValid = true
+	template.KeyUsage = x509.KeyUsageCertSign
 	der := must(x509.CreateCertificate(rand.Reader, template, template, &a.key.PublicKey, a.key))
 	a.cert = must(x509.ParseCertificate(der))
 	cert, key := a.issue("client.global.nomad", x509.ExtKeyUsageClientAuth)
@@ -66,7 +68,8 @@ func (a *authority) template(name string) *x509.Certificate {
 // issue makes a certificate and its key, both in PEM.
 func (a *authority) issue(name string, use x509.ExtKeyUsage) (cert, key []byte) {
 	template := a.template(name)
-	template.ExtKeyUsage, template.KeyUsage = []x509.ExtKeyUsage{use}, x509.KeyUsageDigitalSignature
+	template.ExtKeyUsage = []x509.ExtKeyUsage{use}
+	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.DNSNames = []string{name, "localhost"}
 	template.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}
 	private := newKey()
@@ -81,7 +84,8 @@ func (a *authority) configure(name string, mutual bool, use func(*tls.Config)) {
 	cert, key := a.issue(name, x509.ExtKeyUsageServerAuth)
 	config := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(cert, key))}, MinVersion: tls.VersionTLS12}
 	if mutual {
-		config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
+		config.ClientAuth = tls.RequireAndVerifyClientCert
+		config.ClientCAs = x509.NewCertPool()
 		config.ClientCAs.AddCert(a.cert)
 	}
 	use(config)

@@ -55,8 +55,10 @@ func (c *clients) isClosed() bool {
 func (c *clients) close() (finish func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	made, issued := c.created, c.issued
-	c.created, c.closed = nil, true
+	made := c.created
+	issued := c.issued
+	c.created = nil
+	c.closed = true
 	return func() {
 		for _, client := range made {
 			client.Close()

@@ -117,14 +117,17 @@ func (c *Cluster) add(name string, s spec) *Agent {
 
 	mu.Lock()
 	defer mu.Unlock()
-	if twice, closed := c.find(name) != nil, c.clients.isClosed(); twice || closed {
+	twice := c.find(name) != nil
+	closed := c.clients.isClosed()
+	if twice || closed {
 		a.releasePorts()
 		a.discard()
 		panicUnless(!closed, "the cluster is closed")
 		panicUnless(!twice, "there is an agent %q already", name)
 	}
 	c.agents = append(c.agents, a)
-	registry[a.serfAddr()], registry[a.rpcAddr()] = &a.machine, &a.machine
+	registry[a.serfAddr()] = &a.machine
+	registry[a.rpcAddr()] = &a.machine
 	if s.server {
 		a.pool = newPool(a.gossipKey)
 		if peer := c.anyServer(a); peer != nil && !s.unjoined {
@@ -307,7 +310,8 @@ func (c *Cluster) RotateTLS() {
 // Close stops all agents and closes all clients that Client returned. Calling it again has no effect.
 func (c *Cluster) Close() {
 	mu.Lock()
-	agents, finish := c.agents, c.clients.close()
+	agents := c.agents
+	finish := c.clients.close()
 	for _, a := range agents {
 		delete(registry, a.serfAddr())
 		delete(registry, a.rpcAddr())
@@ -387,7 +391,8 @@ func (c *Cluster) Heal() {
 	}
 	for _, a := range c.agents {
 		for a.server && a.pool.cutFrom != nil {
-			part, whole := a.pool, a.pool.cutFrom.mergedPool()
+			part := a.pool
+			whole := a.pool.cutFrom.mergedPool()
 			part.cutFrom = nil
 			whole.merge(part)
 		}

@@ -54,7 +54,8 @@ func (l *eventLog) add(region string, f eventFrame) {
 		buffer.frames = buffer.frames[1:]
 		buffer.first++
 	}
-	l.index, l.regions[region] = f.index, buffer
+	l.index = f.index
+	l.regions[region] = buffer
 	l.wakeStreams()
 }
 

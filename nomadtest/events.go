@@ -187,9 +187,12 @@ func (a *machine) replicateEvents() eventBuffer {
 
 // begin subscribes at a server. It is called with the lock.
 func (s *subscription) begin(server *machine, index uint64, namespace string) {
-	s.server, s.stopped, s.restores = server, server.runContext.Done(), server.events.restores
+	s.server = server
+	s.stopped = server.runContext.Done()
+	s.restores = server.events.restores
 	buffer := server.replicateEvents()
-	s.stored, s.next = buffer.since(index), buffer.first+len(buffer.frames)
+	s.stored = buffer.since(index)
+	s.next = buffer.first + len(buffer.frames)
 	switch {
 	case namespace != "*":
 		s.namespaces = []string{cmp.Or(namespace, defaultNamespace)}

@@ -49,7 +49,8 @@ func (a *machine) serveMembers(r *http.Request) (any, error) {
 
 // json returns a member as an agent reports it. An agent never reports itself as leaving.
 func (m *member) json(observer *machine) memberJSON {
-	addr, status := "127.0.0.1", m.status
+	addr := "127.0.0.1"
+	status := m.status
 	if m.agent == observer && m.isRunning() {
 		status = alive
 	}
@@ -228,7 +229,8 @@ func (a *machine) host(r *http.Request, queryErr *error) (any, error) {
 		return constant("host"), nil
 	}
 	q, err := a.parse(r)
-	to.region, *queryErr = q.region, err
+	to.region = q.region
+	*queryErr = err
 	answer := func(id string) any { return object{"AgentID": id, "HostData": constant("host")} }
 	if a.isLocalNode(to.node) || a.isLocalNode(to.server) {
 		return answer(a.node), nil
@@ -264,10 +266,12 @@ func (a *machine) serveSchedulers(*http.Request) (any, error) {
 		paused = 3 * a.workers.count / 4
 	}
 	for i := range a.workers.count {
-		status, workload := "Started", "WaitingToDequeue"
+		status := "Started"
+		workload := "WaitingToDequeue"
 		switch {
 		case i < paused:
-			status, workload = "Paused", "Paused"
+			status = "Paused"
+			workload = "Paused"
 		case leader == nil:
 			workload = "Backoff"
 		}
@@ -301,7 +305,8 @@ func (a *machine) serveSchedulersConfig(r *http.Request) (any, error) {
 // alphabetical order, changes nothing, and one that goes on where the old one ends breaks the connection.
 func (a *machine) setWorkers(change workers) {
 	if change.count == a.workers.count {
-		before, after := slices.Sorted(slices.Values(a.workers.enabled)), slices.Sorted(slices.Values(change.enabled))
+		before := slices.Sorted(slices.Values(a.workers.enabled))
+		after := slices.Sorted(slices.Values(change.enabled))
 		same := min(len(before), len(after))
 		switch {
 		case !slices.Equal(before[:same], after[:same]):
@@ -316,7 +321,10 @@ func (a *machine) setWorkers(change workers) {
 
 // gossipLimit is the maximum size of a gossip message. gossipOverhead is the approximate size of a message without the
 // key.
-const gossipLimit, gossipOverhead = 1024, 160
+const (
+	gossipLimit    = 1024
+	gossipOverhead = 160
+)
 
 // keyringOperations are the endpoints below keyring/.
 var keyringOperations = []string{"list", "install", "use", "remove"}

@@ -151,10 +151,12 @@ func endOnPanic(h http.Handler) http.Handler {
 // bind listens on the agent's port. If another process has it, a new agent takes the next one, and an agent that is
 // started again waits for it.
 func (a *Agent) bind() net.Listener {
-	tries, move := numPorts, a.changePort
+	tries := numPorts
+	move := a.changePort
 	listen := a.claimPort
 	if len(a.listening) > 0 {
-		tries, move = 100, func() { time.Sleep(50 * time.Millisecond) }
+		tries = 100
+		move = func() { time.Sleep(50 * time.Millisecond) }
 		listen = func() (net.Listener, error) { return a.network("tcp", a.httpAddr()) }
 	}
 	listener, err := listen()

@@ -218,9 +218,11 @@ var unitSuffixes = []string{
 
 // checkService returns the error response to a service_name that is no unit of systemd, or not Nomad's.
 func checkService(service string) error {
-	name, suffix := service, "service"
+	name := service
+	suffix := "service"
 	if dot := strings.LastIndexByte(service, '.'); dot >= 0 {
-		name, suffix = strings.ReplaceAll(service[:dot], ".", ""), service[dot+1:]
+		name = strings.ReplaceAll(service[:dot], ".", "")
+		suffix = service[dot+1:]
 	}
 	switch {
 	case len(service) > 255:
@@ -248,7 +250,8 @@ func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *m
 		return nil, false, err
 	}
 	values := r.URL.Query()
-	id, name := values.Get("node_id"), values.Get("server_id")
+	id := values.Get("node_id")
+	name := values.Get("server_id")
 	if a.isLocalNode(id) || id == "" && !a.server {
 		return a, false, nil
 	}

@@ -18,9 +18,11 @@ func (l *eventLog) namespaceNames() []string {
 
 // namespaceDocuments returns the namespaces as agents send them, by name, and the index of their list.
 func (l *eventLog) namespaceDocuments() (documents map[string]any, index int) {
-	documents, index = map[string]any{defaultNamespace: constant("namespace")}, firstIndex
+	documents = map[string]any{defaultNamespace: constant("namespace")}
+	index = firstIndex
 	for _, n := range l.namespaces {
-		documents[n.name], index = n, int(n.index)
+		documents[n.name] = n
+		index = int(n.index)
 	}
 	return documents, index
 }
@@ -31,8 +33,10 @@ func (n namespace) MarshalJSON() ([]byte, error) {
 	if err := json.Unmarshal(constant("namespace"), &document); err != nil {
 		return nil, err
 	}
-	document["Name"], document["Description"] = n.name, ""
-	document["CreateIndex"], document["ModifyIndex"] = n.index, n.index
+	document["Name"] = n.name
+	document["Description"] = ""
+	document["CreateIndex"] = n.index
+	document["ModifyIndex"] = n.index
 	return json.Marshal(document)
 }
 

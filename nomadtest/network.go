@@ -15,7 +15,10 @@ import (
 
 // Ports are below the ephemeral ranges of operating systems, so that a port is still free when a stopped agent starts
 // again.
-const firstPort, numPorts = 10000, 22000
+const (
+	firstPort = 10000
+	numPorts  = 22000
+)
 
 // taken holds the ports of all agents, including stopped ones. mu guards it.
 var takenPorts = map[int]bool{}
@@ -86,7 +89,8 @@ func (l *connLimit) add(conn net.Conn) (refused, answer bool) {
 	defer l.mu.Unlock()
 	if l.maxPerHost == 0 || l.count[host] < l.maxPerHost {
 		if l.conns == nil {
-			l.conns, l.count = map[net.Conn]string{}, map[string]int{}
+			l.conns = map[net.Conn]string{}
+			l.count = map[string]int{}
 		}
 		l.conns[conn] = host
 		l.count[host]++

@@ -68,7 +68,11 @@ func inBubble(t testing.TB) (bubble bool) {
 }
 
 // How much report shows: of the agents, and of the requests and the log of each.
-const reportAgents, reportRequests, reportEntries = 10, 20, 10
+const (
+	reportAgents   = 10
+	reportRequests = 20
+	reportEntries  = 10
+)
 
 // report is what may explain the failure of a test.
 func (c *Cluster) report() string {
@@ -88,7 +92,8 @@ func (a *Agent) report(b *strings.Builder) {
 	requests := a.Requests()
 	bad := slices.DeleteFunc(slices.Clone(requests), func(r Request) bool { return !r.failed() })
 	mu.Lock()
-	running, history := a.running, a.history[max(0, len(a.history)-reportEntries):]
+	running := a.running
+	history := a.history[max(0, len(a.history)-reportEntries):]
 	mu.Unlock()
 	limit := a.limit.Load()
 	limit.mu.Lock()

@@ -60,7 +60,8 @@ func (n node) document(server *machine) object {
 func (a *machine) dropNewerFields(doc object) {
 	if !a.atLeast(1, 11) {
 		delete(doc, "IdentitySigningKeyID")
-		doc["Reserved"], doc["Resources"] = oldResources(0, 0, 0), oldResources(0, 0, 0)
+		doc["Reserved"] = oldResources(0, 0, 0)
+		doc["Resources"] = oldResources(0, 0, 0)
 	}
 	if !a.atLeast(1, 10, 2) {
 		delete(doc, "GCVolumesOnNodeGC")

@@ -191,7 +191,12 @@ func TLS() AgentOption { return agentOption(func(s *spec) { s.tls = true }) }
 // MutualTLS makes agents serve https and require a client certificate (verify_https_client).
 //
 // A nomad.Client from Cluster.Client has a certificate. Cluster.TLSFiles returns files for other programs.
-func MutualTLS() AgentOption { return agentOption(func(s *spec) { s.tls, s.mutualTLS = true, true }) }
+func MutualTLS() AgentOption {
+	return agentOption(func(s *spec) {
+		s.tls = true
+		s.mutualTLS = true
+	})
+}
 
 // Socket makes agents in client mode also listen on a unix socket, as Nomad's task API does. Its path is
 // Agent.SocketPath.
@@ -312,7 +317,9 @@ func isRecordedPath(path []string) bool {
 // specs returns the configurations and names of a group's agents.
 func (g group) specs(common []AgentOption, nextName func(kind string) string) (specs []spec, names []string) {
 	s := defaultSpec()
-	s.server, s.client, s.expect = g.spec.server, g.spec.client, g.spec.expect
+	s.server = g.spec.server
+	s.client = g.spec.client
+	s.expect = g.spec.expect
 	for _, opt := range common {
 		opt.agent(&s)
 	}
@@ -335,7 +342,9 @@ func (g group) specs(common []AgentOption, nextName func(kind string) string) (s
 // check resets options that do not apply to the agent's role.
 func (s *spec) clearUnusedOptions() {
 	if !s.server {
-		s.expect, s.unjoined, s.gossipKey = 0, false, ""
+		s.expect = 0
+		s.unjoined = false
+		s.gossipKey = ""
 	}
 	if !s.client {
 		s.socket = false

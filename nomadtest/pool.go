@@ -203,9 +203,11 @@ func (p *pool) forceLeave(name string, prune bool) {
 // expel moves a running server to its own pool with a copy of the members and without Raft.
 func (p *pool) expel(a *machine) {
 	a.pool = p.split()
-	a.pool.cutFrom, a.pool.expelled = nil, true
+	a.pool.cutFrom = nil
+	a.pool.expelled = true
 	for _, r := range a.pool.rafts {
-		r.leader, r.lost = "", time.Now()
+		r.leader = ""
+		r.lost = time.Now()
 	}
 	a.pool.members[a.fullName()].status = alive
 }
@@ -267,7 +269,8 @@ func (p *pool) elect(r *raft) {
 	switch {
 	case len(up) <= len(r.voters)/2:
 		if r.leader != "" {
-			r.leader, r.lost = "", time.Now()
+			r.leader = ""
+			r.lost = time.Now()
 		}
 	case !slices.Contains(up, r.leader):
 		first := slices.Min(up)
@@ -443,7 +446,9 @@ func (p *pool) installKey(key string) {
 
 // live marks the agent as running.
 func (a *machine) markRunning() {
-	a.running, a.started, a.hasRegistered = true, time.Now(), false
+	a.running = true
+	a.started = time.Now()
+	a.hasRegistered = false
 	a.runContext, a.cancelRun = context.WithCancel(context.Background())
 }
 

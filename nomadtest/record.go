@@ -129,7 +129,8 @@ func (r *record) Requests() []Request {
 func (r *record) ForgetRequests() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.requests, r.oldest = nil, 0
+	r.requests = nil
+	r.oldest = 0
 }
 
 // isProbe reports whether a Client has sent a request on its own behalf. Tests count the requests of their programs.

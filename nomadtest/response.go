@@ -93,12 +93,14 @@ func forwardedError(err error) error {
 //
 // An error that other agents passed on has a prefix. Agents recognize a permission error by the end of its message.
 func (a *machine) writeError(w http.ResponseWriter, err error) {
-	status, text := http.StatusInternalServerError, err.Error()
+	status := http.StatusInternalServerError
+	text := err.Error()
 	if f, ok := err.(*responseError); ok {
 		status = f.status
 	}
 	if status == http.StatusInternalServerError && strings.HasSuffix(text, permissionDenied) {
-		status, text = http.StatusForbidden, permissionDenied
+		status = http.StatusForbidden
+		text = permissionDenied
 	}
 	if w.Header().Get("Content-Type") == "" || a.atLeast(1, 9, 4) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -137,7 +139,8 @@ func (m withMeta) writeHeaders(h http.Header) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	known, contact := m.server.pool.leader(m.server.region) != nil, time.Duration(0)
+	known := m.server.pool.leader(m.server.region) != nil
+	contact := time.Duration(0)
 	if !known {
 		contact = 1<<63 - 1
 		if lost := m.server.pool.raft(m.server.region).lost; !lost.IsZero() {

@@ -11,7 +11,8 @@ import (
 // accept returns the error response to a request that an endpoint does not take: for its path, its method, the agent's
 // role or the token.
 func (a *machine) checkRequest(target endpoint, r *http.Request) error {
-	get, write := r.Method == http.MethodGet, isWrite(r)
+	get := r.Method == http.MethodGet
+	write := isWrite(r)
 	switch {
 	case target.serve == nil && target.stream == nil:
 		return errNoEndpoint

@@ -30,7 +30,8 @@ func (a *machine) serveSelf(*http.Request) (any, error) {
 func (a *machine) configuration() object {
 	config := recordedSelf(a.version, "config")
 	set := func(path string, value any) {
-		at, keys := config, strings.Split(path, ".")
+		at := config
+		keys := strings.Split(path, ".")
 		for _, key := range keys[:len(keys)-1] {
 			next, ok := at[key].(object)
 			if !ok {
@@ -43,7 +44,9 @@ func (a *machine) configuration() object {
 	}
 	version, metadata, _ := strings.Cut(a.version, "+")
 	version, prerelease, _ := strings.Cut(version, "-")
-	gossip, file, folder := "127.0.0.1", []string{a.name + ".hcl"}, "/var/lib/nomad/"+a.name
+	gossip := "127.0.0.1"
+	file := []string{a.name + ".hcl"}
+	folder := "/var/lib/nomad/" + a.name
 	if a.server {
 		gossip = a.serfAddr()
 	}
@@ -97,7 +100,9 @@ func (a *machine) stats() object {
 
 func (a *machine) addServerStats(stats object) {
 	r := a.pool.raft(a.region)
-	leaderAddr, state, contact := "", "Follower", "never"
+	leaderAddr := ""
+	state := "Follower"
+	contact := "never"
 	if len(r.voters) > 0 {
 		state = "Candidate"
 	}
@@ -105,15 +110,20 @@ func (a *machine) addServerStats(stats object) {
 		contact = time.Since(r.lost).String()
 	}
 	if leader := a.pool.leader(a.region); leader == a {
-		leaderAddr, state, contact = a.rpcAddr(), "Leader", "0"
+		leaderAddr = a.rpcAddr()
+		state = "Leader"
+		contact = "0"
 	} else if leader != nil {
-		leaderAddr, state, contact = leader.rpcAddr(), "Follower", "20ms"
+		leaderAddr = leader.rpcAddr()
+		state = "Follower"
+		contact = "20ms"
 	}
 	var voters []string
 	for _, m := range a.pool.voters(a.region) {
 		voters = append(voters, fmt.Sprintf("{Suffrage:Voter ID:%s Address:%s}", m.agent.id, m.agent.rpcAddr()))
 	}
-	term, index := strconv.Itoa(r.term), strconv.Itoa(r.index)
+	term := strconv.Itoa(r.term)
+	index := strconv.Itoa(r.index)
 	maps.Copy(stats["nomad"].(object), object{
 		"leader": strconv.FormatBool(state == "Leader"), "leader_addr": leaderAddr, "bootstrap": strconv.FormatBool(a.expect == 1),
 		"known_regions": strconv.Itoa(len(regions(maps.Values(a.pool.members)))),

@@ -79,7 +79,9 @@ func (a *machine) heartbeat() {
 		due = due || !slices.Equal(renewed, a.learned)
 	}
 	if due {
-		a.servers, a.learned, a.nextHeartbeat = renewed, renewed, now.Add(heartbeatInterval)
+		a.servers = renewed
+		a.learned = renewed
+		a.nextHeartbeat = now.Add(heartbeatInterval)
 	}
 }
 
@@ -90,7 +92,9 @@ func (a *machine) setServers(addresses []string) error {
 	for _, address := range addresses {
 		host, port, err := net.SplitHostPort(address)
 		if err != nil && strings.Contains(err.Error(), "missing port") {
-			host, port, err = address, "4647", nil
+			host = address
+			port = "4647"
+			err = nil
 		}
 		if err != nil {
 			problems = append(problems, err.Error())
@@ -254,8 +258,12 @@ func (p *pool) nodes(region string) []node {
 		}
 		if n.status != status || n.runContext != n.machine.runContext {
 			r.index++
-			n.status, n.runContext, n.create, n.modify = status, n.machine.runContext, cmp.Or(n.create, r.index), r.index
-			nodes[i], r.nodes[n.machine] = n, n
+			n.status = status
+			n.runContext = n.machine.runContext
+			n.create = cmp.Or(n.create, r.index)
+			n.modify = r.index
+			nodes[i] = n
+			r.nodes[n.machine] = n
 		}
 	}
 	return nodes

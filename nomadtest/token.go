@@ -73,6 +73,7 @@ func tokenDocument(accessor, secret string, rights []string) object {
 	for _, right := range rights {
 		policies = append(policies, strings.ReplaceAll(right, ":", "-"))
 	}
-	document["Type"], document["Policies"] = "client", policies
+	document["Type"] = "client"
+	document["Policies"] = policies
 	return document
 }

@@ -152,7 +152,10 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 		StableSince                                         string
 	}
 	return a.readState(r, management, func(s *machine, _ query) (any, error) {
-		raft, servers, voters, up := s.pool.raft(s.region), []server{}, []string{}, 0
+		raft := s.pool.raft(s.region)
+		servers := []server{}
+		voters := []string{}
+		up := 0
 		raft.healthChecks++
 		for _, m := range s.pool.voters(s.region) {
 			if m.isRunning() {

@@ -213,11 +213,13 @@ func (s setup) describe(cluster *nomadtest.Cluster) description {
 	for _, name := range clientVariables {
 		d.Environment[name] = ""
 	}
-	d.Environment["NOMAD_ADDR"], d.Environment["NOMAD_REGION"] = agents[0].URL(), s.region
+	d.Environment["NOMAD_ADDR"] = agents[0].URL()
+	d.Environment["NOMAD_REGION"] = s.region
 	for _, a := range agents {
 		about := agent{Name: a.Name(), URL: a.URL(), ServerID: a.ServerID(), NodeID: a.NodeID()}
 		if about.ServerID != "" {
-			about.RPC, about.Serf = a.RPCAddr(), a.SerfAddr()
+			about.RPC = a.RPCAddr()
+			about.Serf = a.SerfAddr()
 		}
 		d.Agents = append(d.Agents, about)
 	}

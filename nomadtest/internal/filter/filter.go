@@ -62,7 +62,8 @@ type Condition func(item object) (bool, error)
 // next returns the next token, and accept skips it if it is this one.
 func (p *filterParser) next() (token string) {
 	if p.failed = p.failed || len(p.tokens) == 0; !p.failed {
-		token, p.tokens = p.tokens[0], p.tokens[1:]
+		token = p.tokens[0]
+		p.tokens = p.tokens[1:]
 	}
 	return token
 }
@@ -111,7 +112,8 @@ func not(c Condition) Condition {
 
 func (p *filterParser) comparison() Condition {
 	field := p.next()
-	is, negated := p.accept("is"), p.accept("not")
+	is := p.accept("is")
+	negated := p.accept("not")
 	var test func(value any, operand string) (bool, error)
 	operand := ""
 	switch {
@@ -122,15 +124,22 @@ func (p *filterParser) comparison() Condition {
 	case is:
 		p.failed = true
 	case p.accept("in"):
-		test, field, operand = contains, p.next(), field
+		test = contains
+		operand = field
+		field = p.next()
 	case p.accept("contains"):
-		test, operand = contains, p.next()
+		test = contains
+		operand = p.next()
 	case p.accept("matches"):
-		test, operand = matches, p.next()
+		test = matches
+		operand = p.next()
 	case !negated && p.accept("!="):
-		test, operand, negated = isEqual, p.next(), true
+		test = isEqual
+		operand = p.next()
+		negated = true
 	case !negated && p.accept("=="):
-		test, operand = isEqual, p.next()
+		test = isEqual
+		operand = p.next()
 	default:
 		p.failed = true
 	}
