@@ -44,8 +44,8 @@ type agent struct {
 	turnEnded     chan struct{} // closed and replaced whenever a turn ends
 }
 
-// get reserves a connection for a request that started at the time began. It waits for a connection
-// to become idle, and meanwhile dials a new one if a slot is free.
+// get reserves a connection for a request. It waits for a connection to become idle, and meanwhile
+// dials a new one if a slot is free. The limits on the wait are measured from began.
 func (a *agent) get(ctx context.Context, began time.Time) (*conn, error) {
 	// dialed receives the result of the dial that this request started. It is nil while no such
 	// dial is in progress.

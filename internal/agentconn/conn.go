@@ -239,9 +239,9 @@ func (c *conn) stateChanged(*http.ClientConn) {
 	}
 }
 
-// regainSlot updates the agent's latency with took, the duration of the last request or of the
-// dial. If the connection gave up its slot during a slow request, regainSlot tries to take a new
-// one. It reports whether the connection holds a slot.
+// regainSlot updates the agent's latency with the duration of the last request or of the dial. If
+// the connection gave up its slot during a slow request, regainSlot tries to take a new one. It
+// reports whether the connection holds a slot.
 func (c *conn) regainSlot(took time.Duration) bool {
 	a := c.agent
 	a.mu.Lock()

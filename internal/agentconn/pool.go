@@ -174,7 +174,8 @@ type agentKey struct {
 
 // RoundTrip waits for a connection and sends the request on it. It sends the request again on
 // another connection only if the agent cannot have read it, or if the request is a read and the
-// agent refused the connection with a 429 response.
+// agent refused the connection with a 429 response. Only the request's context limits how often
+// that happens.
 func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 	ticket := ticketOf(original.Context())
 	ticket.state.CompareAndSwap(unused, queued)

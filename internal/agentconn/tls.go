@@ -32,8 +32,8 @@ func hostname(addr string) string {
 }
 
 // acceptServerCertificate changes config, which expects the certificate of a client agent, so that
-// it also accepts a certificate for the name server. This is safe because Nomad trusts servers more
-// than client agents.
+// it also accepts a server certificate with the given name. This is safe because Nomad trusts
+// servers more than client agents.
 func acceptServerCertificate(config *tls.Config, server string) {
 	// The built-in verification supports only one name. VerifyConnection replaces it, and tries
 	// both names.
