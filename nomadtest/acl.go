@@ -8,33 +8,34 @@ import (
 	"strings"
 )
 
-// Predefined ACL tokens for agents with the ACLs option. Pass them to nomad.WithToken. The last three are invalid on purpose.
+// These ACL tokens are predefined for agents with the ACLs option. Pass them to nomad.WithToken.
+// The last three are invalid on purpose.
 //
-// In package nomad, Agent.Health and Agent.Join require no token. To add more tokens, use the Token option, or Cluster.AddToken while
-// the cluster is running.
+// In package nomad, Agent.Health and Agent.Join require no token. To add more tokens, use the Token
+// option, or Cluster.AddToken while the cluster is running.
 const (
-	ManagementToken = "6d616e61-6765-6d65-6e74-20746f6b656e" // is allowed to do everything
-	AgentReadToken  = "6167656e-7420-7265-6164-20746f6b656e" // policy agent { policy = "read" }
-	AgentWriteToken = "6167656e-7420-7772-6974-6520746f6b6e" // policy agent { policy = "write" }
-	NodeReadToken   = "6e6f6465-2072-6561-6420-746f6b656e20" // policy node { policy = "read" }
-	ExpiredToken    = "65787069-7265-6420-746f-6b656e202020" // has expired
+	ManagementToken = "6d616e61-6765-6d65-6e74-20746f6b656e" // a token that may do everything
+	AgentReadToken  = "6167656e-7420-7265-6164-20746f6b656e" // a token with the right agent:read
+	AgentWriteToken = "6167656e-7420-7772-6974-6520746f6b6e" // a token with the right agent:write
+	NodeReadToken   = "6e6f6465-2072-6561-6420-746f6b656e20" // a token with the right node:read
+	ExpiredToken    = "65787069-7265-6420-746f-6b656e202020" // a token that has expired
 	UnknownToken    = "756e6b6e-6f77-6e20-746f-6b656e202020" // a UUID that agents do not know
-	MalformedToken  = "not-a-token"                          // not a UUID
+	MalformedToken  = "not-a-token"                          // a string that is not a UUID
 )
 
-// permission is the permission that an endpoint requires.
+// A permission is the level of access that an endpoint requires.
 type permission int
 
 const (
-	noPermission permission = iota // no token is looked at
+	noPermission permission = iota // the token is not checked at all
 	agentRead
 	agentWrite
 	nodeRead
-	management // only management tokens have it
-	anyToken   // every valid token has it, also the anonymous one
+	management // only management tokens have this permission
+	anyToken   // any valid token is enough, including the anonymous one
 )
 
-// permissions maps the rights of a token to what they permit.
+// permissions maps each right that a token can have to the permissions that it grants.
 var permissions = map[string][]permission{
 	"agent:read":  {agentRead},
 	"agent:write": {agentRead, agentWrite},
@@ -43,7 +44,7 @@ var permissions = map[string][]permission{
 	"management":  {agentRead, agentWrite, nodeRead, management},
 }
 
-// builtin maps the predefined tokens to their rights.
+// predefinedTokens maps the valid predefined tokens to their rights.
 var predefinedTokens = map[string][]string{
 	"":              nil, // the anonymous token
 	ManagementToken: {"management"},
@@ -57,8 +58,9 @@ var isUUID = regexp.MustCompile(`(?i)^[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4
 
 // Token adds a token to agents with ACLs, or changes the rights of an existing token.
 //
-// Each right is one of agent:read, agent:write, node:read, node:write and management. A token has all the rights that you list. An
-// empty secret stands for the anonymous token, which has no rights by default.
+// Each right is one of agent:read, agent:write, node:read, node:write and management. A token has
+// all the rights that you list. An empty secret stands for the anonymous token, which has no rights
+// by default.
 //
 // Token panics if a right is unknown, or if the secret is neither empty nor a UUID.
 func Token(secret string, rights ...string) AgentOption {
@@ -85,9 +87,9 @@ type tokenStatus int
 
 const (
 	allowed   tokenStatus = iota
-	denied                // known or anonymous token without the permission
-	unknown               // a UUID
-	malformed             // not a UUID
+	denied                // the token is valid but lacks the permission
+	unknown               // the token is a UUID that the agent does not know
+	malformed             // the token is unknown and is not a UUID
 	expired
 )
 
@@ -103,7 +105,7 @@ func (a *machine) rightsOf(token string) (rights []string, known bool) {
 	return rights, known
 }
 
-// hasExpired reports whether a token is ExpiredToken, or was given to Cluster.ExpireToken.
+// hasExpired reports whether token is ExpiredToken or was passed to Cluster.ExpireToken.
 func (a *machine) hasExpired(token string) bool {
 	change, _ := a.tokenChanges.Load(token)
 	return token == ExpiredToken || change == expired
@@ -134,21 +136,51 @@ func (a *machine) checkToken(r *http.Request, need permission) tokenStatus {
 	return denied
 }
 
-// check is how an endpoint checks a token. The kinds differ in their responses to an invalid token.
+// An authStyle determines how an endpoint responds to an invalid token. It is the value of the
+// field how in the table of endpoints.
+//
+// To choose one, send an expired or malformed token to a real agent of version 1.11.1 or later, and
+// find its response among the constants below. REASON stands for a message such as "ACL token
+// expired". The following responses are the same for all styles, unless a constant says otherwise:
+//
+//   - A valid token that lacks the permission gets 403 "Permission denied".
+//   - An unknown token gets 403 "Permission denied", or 403 "ACL token not found" from a server
+//     before 1.11.1.
 type authStyle int
 
 const (
-	resolveError500 authStyle = iota // self, host, reload
-	reason403                        // force-leave, schedulers, keyring: on servers only
-	rpcError500                      // servers: on clients only
-	denied403                        // members, pprof, nodes
-	emptyStream200                   // monitor, monitor/export
+	// With resolveError500, a server responds with 500 "ACL token not found or invalid workload
+	// identity: REASON", or before 1.11.1 with 500 "failed to resolve ACL token: REASON". A client
+	// agent responds with 500 "failed to resolve ACL token: rpc error: REASON". The endpoints self,
+	// host and reload use this style.
+	resolveError500 authStyle = iota
+
+	// With reason403, a server responds with 403 "REASON", or before 1.11.1 with 500 "REASON".
+	// Those older servers also use status 500 for an unknown token below /v1/agent/schedulers. This
+	// style is for endpoints that only servers have: force-leave, schedulers and keyring.
+	reason403
+
+	// With rpcError500, a client agent responds with 500 "rpc error: REASON". An agent that is also
+	// a server responds as with reason403. This style is for requests that a client agent handles
+	// itself: servers, and pprof for its own node.
+	rpcError500
+
+	// With denied403, every agent responds with 403 "Permission denied", whatever its version and
+	// whatever is wrong with the token. The endpoints members and pprof use this style.
+	denied403
+
+	// With emptyStream200, the agent responds with 200 and an empty body, even to an unknown token.
+	// The exception is a client agent that is asked for its own log. It responds with 403 "rpc
+	// error: REASON", or with 403 "rpc error: Permission denied" if the token is unknown. The
+	// endpoints monitor and monitor/export use this style.
+	emptyStream200
 )
 
-// authorize returns the error response to a request without the required permission, or nil.
+// authorize checks that the request's token has the required permission. If it does not, authorize
+// returns an error response in the given style.
 //
-// Messages and statuses are the same as in the recordings. Agents of version 1 in client mode were not recorded; they
-// respond as version 2 does.
+// The messages and status codes match the recordings of real agents. There are no recordings of
+// Nomad 1.x client agents, so those respond as in Nomad 2.
 func (a *machine) authorize(r *http.Request, how authStyle, need permission) error {
 	status := a.checkToken(r, need)
 	switch {
@@ -171,7 +203,7 @@ func (a *machine) authorize(r *http.Request, how authStyle, need permission) err
 	}
 }
 
-// reason returns the message for a token that was rejected without a lookup.
+// reason returns Nomad's error message for an expired or malformed token.
 func (v tokenStatus) reason() string {
 	if v == expired {
 		return tokenExpired
@@ -179,13 +211,15 @@ func (v tokenStatus) reason() string {
 	return badJWT
 }
 
-// isMine reports whether an agent in client mode streams its own log, and not the log of another node.
+// wantsOwnLog reports whether r asks a client agent for its own log rather than for the log of
+// another node.
 func (a *machine) wantsOwnLog(r *http.Request) bool {
 	id := r.URL.Query().Get("node_id")
 	return id == "" || id == a.node
 }
 
-// clientRefusal is the error response of an agent in client mode. A server looks up its tokens.
+// clientTokenError returns a client agent's response to an invalid token. A client agent asks a
+// server to look up the token, so most of the messages contain "rpc error".
 func clientTokenError(how authStyle, status tokenStatus) error {
 	switch {
 	case status == unknown && how == emptyStream200:
@@ -201,7 +235,7 @@ func clientTokenError(how authStyle, status tokenStatus) error {
 	}
 }
 
-// oldRefusal is the error response of servers before 1.11.1.
+// oldServerTokenError returns the response of a server before 1.11.1 to an invalid token.
 func oldServerTokenError(r *http.Request, how authStyle, status tokenStatus) error {
 	switch {
 	case status == unknown && how == reason403 && strings.HasPrefix(r.URL.Path, "/v1/agent/schedulers"):

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// endpoints has one row for each path that agents respond to. A path that ends in a slash handles everything below it.
+// endpoints lists every path that the agents serve. A path that ends in a slash also matches
+// everything below it.
 var endpoints = map[string]endpoint{
 	"/v1/agent/members":           {serve: (*machine).serveMembers},
 	"/v1/agent/servers":           {serve: (*machine).serveServers, methods: readsAndWrites, role: clientRole},
@@ -33,7 +34,8 @@ var endpoints = map[string]endpoint{
 	"/":                           {stream: (*machine).streamRoot, methods: anyMethod},
 	"/ui/":                        {stream: (*machine).streamUI, methods: anyMethod},
 
-	// What the nomad command and other tools request besides: as in a cluster without jobs.
+	// The remaining endpoints are for the nomad command and other tools. They respond as they would
+	// in a cluster without jobs.
 	"/v1/jobs":                             {serve: list(management, 0), methods: readsOnly},
 	"/v1/jobs/statuses":                    {serve: list(management, 0), methods: readsAndWrites, since: "1.8.0"},
 	"/v1/allocations":                      {serve: list(management, 0)},
@@ -61,48 +63,59 @@ var endpoints = map[string]endpoint{
 	"/v1/acl/roles":                        {serve: (*machine).serveNoACL, methods: anyMethod},
 }
 
-// streamer writes the response itself. It is called without the lock and may block.
+// A streamer is a handler that writes its own response. It is called without mu held, so it may
+// block.
 type streamer func(a *machine, w http.ResponseWriter, r *http.Request) error
 
-// endpoint says how agents respond to a path: with serve or with stream. With neither, they do not have it.
+// An endpoint describes how agents respond to a path. Either serve or stream is set. The zero value
+// stands for a path that does not exist.
 type endpoint struct {
 	serve   handler
 	stream  streamer
 	methods methods
 	role    role
-	need    permission // to read; to change something it takes agentWrite
-	how     authStyle  // of the token
 
-	since      string   // the first version of Nomad that has it; empty if 1.6.0 has it
-	needsDebug bool     // it exists only with enable_debug
-	subpaths   []string // for a path that ends in a slash: the names below it that On accepts
+	// need is the permission that a request requires. A write requires agentWrite instead, unless
+	// methods is anyMethod. If need is noPermission, any check of the token is up to the handler.
+	need permission
+
+	// how selects the response to an invalid token; see authStyle. It has no effect if need is
+	// noPermission.
+	how authStyle
+
+	since      string // first Nomad version with the endpoint; empty if 1.6.0 has it
+	needsDebug bool   // whether the endpoint exists only with enable_debug
+
+	// subpaths lists the names that On accepts below a path that ends in a slash.
+	subpaths []string
 }
 
-// methods are the HTTP methods that an endpoint takes. To others it responds with 405.
+// The methods type says which HTTP methods an endpoint accepts. Others get status 405.
 type methods int
 
 const (
 	reads          methods = iota // GET
-	readsOnly                     // GET; Nomad also has requests here that change something
+	readsOnly                     // GET; Nomad accepts writes too, but they are not simulated
 	writes                        // PUT and POST
 	readsAndWrites                // GET, PUT and POST
 	anyMethod
 )
 
-// role is the role of the agents that have an endpoint. Others respond with 501.
+// A role selects the agents that serve an endpoint. Other agents respond with status 501.
 type role int
 
 const (
 	anyRole role = iota
 	serverRole
 	clientRole
-	schedulerRole // a server too, with another response
+	schedulerRole // like serverRole, but other agents respond with status 400
 )
 
-// ServeHTTP is there for mux, which takes only handlers. answer does the work.
+// ServeHTTP does nothing. It exists only so that an endpoint can be registered with mux. Requests
+// are handled by machine.serveEndpoint.
 func (endpoint) ServeHTTP(http.ResponseWriter, *http.Request) {}
 
-// has reports whether the agent's version and configuration have an endpoint.
+// has reports whether e exists in the agent's version and configuration.
 func (a *machine) has(e endpoint) bool {
 	if e.needsDebug && !a.debug {
 		return false
@@ -110,7 +123,8 @@ func (a *machine) has(e endpoint) bool {
 	return e.since == "" || a.atLeast(versionNumbers(e.since)...)
 }
 
-// endpointNames returns the names that On accepts: the paths below /v1/agent/, in alphabetical order.
+// endpointNames returns the names that On accepts: the paths below /v1/agent/, in alphabetical
+// order.
 func endpointNames() []string {
 	var names []string
 	for path, e := range endpoints {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Agents write the keys of an object in alphabetical order, as package json does.
-
+// memberJSON is the JSON form of a member. Its fields are in alphabetical order, because agents
+// write the keys in that order.
 type memberJSON struct {
 	Addr                                  *string
 	DelegateCur, DelegateMax, DelegateMin int
@@ -22,7 +22,7 @@ type memberJSON struct {
 	Tags                                  map[string]string
 }
 
-// roleHealth is the health of an agent as a server or as a client.
+// A roleHealth is the health of an agent in one role, either server or client.
 type roleHealth struct {
 	OK      bool   `json:"ok"`
 	Message string `json:"message"`
@@ -47,7 +47,8 @@ func (a *machine) serveMembers(r *http.Request) (any, error) {
 	})
 }
 
-// json returns a member as an agent reports it. An agent never reports itself as leaving.
+// json returns the member as observer reports it. A running agent always reports itself as alive,
+// even if the others see it as leaving.
 func (m *member) json(observer *machine) memberJSON {
 	addr := "127.0.0.1"
 	status := m.status
@@ -122,7 +123,7 @@ func (a *machine) serveReload(r *http.Request) (any, error) {
 // leaderWait is how long a real server waits for a leader before it reports that there is none.
 const leaderWait = 5 * time.Second
 
-// streamHealth handles health. It is called without the lock.
+// streamHealth handles /v1/agent/health. It is called without mu held.
 func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	roles, err := a.health(r)
 	for until := time.Now().Add(leaderWait); a.realDelays && roles["server"].Message == noLeader && time.Now().Before(until); {
@@ -132,7 +133,8 @@ func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	healthy := map[string]map[string]any{} // with its keys in another order
+	// Agents order the keys differently in a healthy response, so that one is built from maps.
+	healthy := map[string]map[string]any{}
 	for role, h := range roles {
 		if !h.OK {
 			return errorf(500, "%s", must(json.Marshal(roles)))
@@ -143,7 +145,8 @@ func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// health returns the current health of the agent in its roles, or in those that the request is about.
+// health returns the agent's health for each role that the request names in the parameter "type".
+// By default it covers all roles that the agent has.
 func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -176,7 +179,8 @@ func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
 	return roles, nil
 }
 
-// leaderAddress returns the RPC address of the leader of a server's region, or an empty string.
+// leaderAddress returns the RPC address of the leader of the server's region, or the empty string
+// if there is no leader.
 func leaderAddress(server *machine) (string, error) {
 	if leader := server.pool.leader(server.region); leader != nil {
 		return leader.rpcAddr(), nil
@@ -205,7 +209,7 @@ func (a *machine) serveRegions(r *http.Request) (any, error) {
 	return callServer(a, func(server *machine) (any, error) { return regions(slices.Values(server.pool.runningMembers())), nil })
 }
 
-// streamHost handles host. It is called without the lock.
+// streamHost handles /v1/agent/host. It is called without mu held.
 func (a *machine) streamHost(w http.ResponseWriter, r *http.Request) error {
 	var queryErr error
 	result, err := a.callLocked(func(a *machine, r *http.Request) (any, error) { return a.host(r, &queryErr) }, r)
@@ -261,7 +265,8 @@ type schedulersConfigJSON struct {
 func (a *machine) serveSchedulers(*http.Request) (any, error) {
 	schedulers := []object{}
 	leader := a.pool.leader(a.region)
-	paused := 0 // a leader pauses three quarters of its workers
+	// A leader pauses three quarters of its workers.
+	paused := 0
 	if leader == a && a.workers.count > 1 {
 		paused = 3 * a.workers.count / 4
 	}
@@ -301,8 +306,9 @@ func (a *machine) serveSchedulersConfig(r *http.Request) (any, error) {
 	return schedulersConfigJSON{a.workers.enabled, a.workers.count, a.fullName()}, nil
 }
 
-// setWorkers changes the scheduler workers as agents do, odd as it is: a list that is the beginning of the old one, in
-// alphabetical order, changes nothing, and one that goes on where the old one ends breaks the connection.
+// setWorkers changes the scheduler workers, and reproduces a quirk of real agents. If the number of
+// workers stays the same, they compare the sorted lists of schedulers. A new list that is a prefix
+// of the old one is ignored, and a new list that extends the old one breaks the connection.
 func (a *machine) setWorkers(change workers) {
 	if change.count == a.workers.count {
 		before := slices.Sorted(slices.Values(a.workers.enabled))
@@ -319,14 +325,12 @@ func (a *machine) setWorkers(change workers) {
 	a.workers = change
 }
 
-// gossipLimit is the maximum size of a gossip message. gossipOverhead is the approximate size of a message without the
-// key.
 const (
-	gossipLimit    = 1024
-	gossipOverhead = 160
+	gossipLimit    = 1024 // maximum size of a gossip message, in bytes
+	gossipOverhead = 160  // approximate size of a keyring message without its key
 )
 
-// keyringOperations are the endpoints below keyring/.
+// keyringOperations lists the endpoints below /v1/agent/keyring/.
 var keyringOperations = []string{"list", "install", "use", "remove"}
 
 func (a *machine) serveKeyring(r *http.Request) (any, error) {
@@ -346,7 +350,8 @@ func (a *machine) serveKeyring(r *http.Request) (any, error) {
 		if len(raw)+gossipOverhead > gossipLimit {
 			return nil, errorf(500, "query exceeds limit of %d bytes", gossipLimit)
 		}
-		body.Key = base64.StdEncoding.EncodeToString(raw) // it may have line breaks
+		// Encode the key again to remove any line breaks, which the decoder accepts.
+		body.Key = base64.StdEncoding.EncodeToString(raw)
 	}
 	nodes := len(a.pool.runningMembers())
 	keys := map[string]int{}

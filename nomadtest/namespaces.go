@@ -16,7 +16,8 @@ func (l *eventLog) namespaceNames() []string {
 	return names
 }
 
-// namespaceDocuments returns the namespaces as agents send them, by name, and the index of their list.
+// namespaceDocuments returns the JSON form of each namespace, keyed by name, and the Raft index of
+// the latest change to the list.
 func (l *eventLog) namespaceDocuments() (documents map[string]any, index int) {
 	documents = map[string]any{defaultNamespace: constant("namespace")}
 	index = firstIndex
@@ -27,7 +28,7 @@ func (l *eventLog) namespaceDocuments() (documents map[string]any, index int) {
 	return documents, index
 }
 
-// MarshalJSON encodes a namespace with the same fields as the namespace default.
+// MarshalJSON encodes n, using the recorded default namespace as a template.
 func (n namespace) MarshalJSON() ([]byte, error) {
 	var document object
 	if err := json.Unmarshal(constant("namespace"), &document); err != nil {

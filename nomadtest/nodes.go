@@ -13,7 +13,8 @@ import (
 	"github.com/nomad-go/nomad/nomadtest/internal/filter"
 )
 
-// clientSetting returns a client setting that Config has set, or nil.
+// clientSetting returns the value that the Config option has set for "Client." + name, or nil if
+// there is none.
 func (a *machine) clientSetting(name string) any {
 	for _, s := range slices.Backward(a.settings) {
 		if len(s.path) == 2 && s.path[0] == "Client" && s.path[1] == name {
@@ -23,13 +24,13 @@ func (a *machine) clientSetting(name string) any {
 	return nil
 }
 
-// nodeDefaults returns the document of a node before anything is set.
+// nodeDefaults returns the recorded node that serves as the template for all nodes.
 var nodeDefaults = sync.OnceValue(func() (doc object) {
 	err := json.Unmarshal(constant("node"), &doc)
 	return must(doc, err)
 })
 
-// document returns the fields of a node, as a server reports them.
+// document returns the JSON object that server reports for the node.
 func (n node) document(server *machine) object {
 	driver := func(healthy bool, description string, attributes map[string]string) object {
 		return object{"Attributes": attributes, "Detected": healthy, "HealthDescription": description, "Healthy": healthy,
@@ -55,8 +56,10 @@ func (n node) document(server *machine) object {
 	return doc
 }
 
-// dropNewerFields gives the document of a node the fields that the server's version has. Before 1.7 the nomad command needs
-// Resources. From then on all their amounts are 0, until they end with 1.11.
+// dropNewerFields adjusts a node's JSON object to the server's version of Nomad.
+//
+// The field Resources has real values before 1.7, and the nomad command of those versions needs
+// them. From 1.7 on its values are all zero, and 1.11 removes the field.
 func (a *machine) dropNewerFields(doc object) {
 	if !a.atLeast(1, 11) {
 		delete(doc, "IdentitySigningKeyID")
@@ -80,11 +83,12 @@ func oldResources(cpu, memory, disk any) object {
 	return object{"CPU": cpu, "Cores": 0, "Devices": nil, "DiskMB": disk, "IOPS": 0, "MemoryMB": memory, "MemoryMaxMB": 0, "Networks": nil}
 }
 
-// listed are the fields of a node in a list. Some more come with parameters.
+// nodeListFields are the fields that a list copies from each node. The query parameters "resources"
+// and "os" add more.
 var nodeListFields = []string{"CreateIndex", "Datacenter", "Drivers", "HostVolumes", "ID", "LastDrain", "ModifyIndex", "Name", "NodeClass",
 	"NodePool", "SchedulingEligibility", "Status", "StatusDescription"}
 
-// listNodes responds with the nodes of a region that choose returns.
+// listNodes responds with a list of the region's nodes, filtered by choose.
 func (a *machine) listNodes(r *http.Request, need permission, choose func(nodes []node) ([]node, error)) (any, error) {
 	fields := nodeListFields
 	resources, err := boolFrom(r.URL.Query(), "resources", "Failed to parse node list fields")
@@ -123,7 +127,6 @@ func (a *machine) listNodes(r *http.Request, need permission, choose func(nodes 
 	})
 }
 
-// serveNodes handles /v1/nodes.
 func (a *machine) serveNodes(r *http.Request) (any, error) {
 	return a.listNodes(r, nodeRead, func(nodes []node) ([]node, error) {
 		prefix, err := uuidKey(r.URL.Query().Get("prefix"), false)
@@ -137,7 +140,8 @@ func (a *machine) serveNodes(r *http.Request) (any, error) {
 	})
 }
 
-// serveNode handles paths below /v1/node/.
+// serveNode handles /v1/node/ID and the node's list of allocations. Requests that change a node are
+// not simulated.
 func (a *machine) serveNode(r *http.Request) (any, error) {
 	id := strings.TrimPrefix(r.URL.Path, "/v1/node/")
 	changes := slices.Contains([]string{"evaluate", "drain", "eligibility", "purge"}, id[strings.LastIndexByte(id, '/')+1:])
@@ -176,8 +180,8 @@ func (a *machine) nodePool() string {
 	return cmp.Or(name, "default")
 }
 
-// nodePools returns the node pools of a server's region, by name. Two exist in each region, and a node adds the one
-// that it is configured to be in.
+// nodePools returns the node pools of the server's region, sorted by name. The pools "all" and
+// "default" always exist. Any other pool exists because a node is configured to be in it.
 func (a *machine) nodePools() []object {
 	add := func(pools []object, name, description string, index int) []object {
 		if slices.ContainsFunc(pools, func(p object) bool { return p["Name"] == name }) {
@@ -199,7 +203,6 @@ func (a *machine) nodePools() []object {
 	return pools
 }
 
-// serveNodePools handles /v1/node/pools.
 func (a *machine) serveNodePools(r *http.Request) (any, error) {
 	return a.readState(r, anyToken, func(server *machine, q query) (any, error) {
 		pools := slices.DeleteFunc(server.nodePools(), func(p object) bool {
@@ -213,7 +216,7 @@ func (a *machine) serveNodePools(r *http.Request) (any, error) {
 	})
 }
 
-// serveNodePool handles /v1/node/pool/NAME, its nodes and its jobs.
+// serveNodePool handles /v1/node/pool/NAME and the lists of nodes and jobs below it.
 func (a *machine) serveNodePool(r *http.Request) (any, error) {
 	name := strings.TrimPrefix(r.URL.Path, "/v1/node/pool/")
 	name, nodes := strings.CutSuffix(name, "/nodes")
@@ -238,8 +241,9 @@ func (a *machine) serveNodePool(r *http.Request) (any, error) {
 	})
 }
 
-// page returns the objects of a list that a request asks for, and the token of the next page, which is its first
-// object's value of a field. The objects are sorted by this field.
+// page applies the filter and the pagination parameters of q to objects, which must be sorted by
+// field. It returns one page and the token for the next page. The token is the value of field in
+// the first object of that page.
 func page(q query, objects []object, field string) (out []object, next string, err error) {
 	passes, err := filter.Parse(q.filter)
 	if err != nil {

@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// profileNames are the endpoints below pprof/.
+// profileNames lists the endpoints below /v1/agent/pprof/.
 var profileNames = []string{"allocs", "block", "cmdline", "goroutine", "heap", "mutex", "profile", "threadcreate", "trace"}
 
-// serveProfile handles pprof/ with profiles of the current process. It is called without the lock.
+// serveProfile handles the paths below /v1/agent/pprof/ by profiling the current process. It is
+// called without mu held.
 func (a *machine) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	name := strings.TrimPrefix(r.URL.Path, endpointPrefix+profilePrefix)
@@ -34,7 +35,8 @@ func (a *machine) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	return target.profile(w, r, name)
 }
 
-// streamDebug handles /debug/pprof/ as package net/http/pprof does. It needs enable_debug but no token.
+// streamDebug handles /debug/pprof/ as package net/http/pprof does. It needs enable_debug but no
+// token.
 func (a *machine) streamDebug(w http.ResponseWriter, r *http.Request) error {
 	name := strings.TrimPrefix(r.URL.Path, "/debug/pprof/")
 	if name != "" {
@@ -50,7 +52,8 @@ func (a *machine) streamDebug(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// profile writes a profile of the agent.
+// profile responds with the named profile. All simulated agents share one process, so the profile
+// covers that whole process.
 func (a *machine) profile(w http.ResponseWriter, r *http.Request, name string) error {
 	query := r.URL.Query()
 	seconds, _ := strconv.Atoi(query.Get("seconds"))
@@ -95,13 +98,16 @@ func (a *machine) profile(w http.ResponseWriter, r *http.Request, name string) e
 	return nil
 }
 
-// shortestProfile is how long an agent records after it has waited for its turn.
+// shortestProfile is the minimum time that an agent records for, even if it has spent the requested
+// duration waiting for its turn.
 const shortestProfile = 20 * time.Millisecond
 
-// turns serializes the profiles of agents, which share a process.
+// A profiler makes agents take turns at recording a CPU profile or a trace, because a process can
+// record only one of each at a time.
 //
-// A second profile of the same agent fails at once, as it does in a real agent. Profiles of several agents take as long
-// as in a real cluster: an agent that waits for its turn records less.
+// As with a real agent, a second request to the same agent fails at once. Concurrent requests to
+// different agents take about as long as in a real cluster, because the time that an agent waits
+// for its turn is deducted from its recording.
 type profiler struct {
 	turn  chan struct{}
 	inUse string // error message for a second profile of the same agent
@@ -116,7 +122,9 @@ var (
 )
 
 func (p *profiler) record(r *http.Request, a *machine, seconds int, start func() error, stop func()) error {
-	if a.memory { // In a bubble of testing/synctest a recording is a fatal error of the runtime.
+	if a.memory {
+		// The agent may be in a testing/synctest bubble, where recording causes a fatal runtime
+		// error.
 		return errorf(500, "an agent on a network in memory cannot record a CPU profile or trace")
 	}
 	p.mu.Lock()
@@ -146,9 +154,10 @@ func (p *profiler) record(r *http.Request, a *machine, seconds int, start func()
 	return nil
 }
 
-// profileTarget returns the agent to profile, after a check of the request's token.
+// profileTarget checks the request's token, and returns the agent to profile. A client agent
+// forwards the request to a server unless node_id names its own node.
 //
-// An agent in client mode forwards a request without node_id to its server. complaint is an error in the query.
+// An invalid query parameter is reported in queryErr, and does not stop the request.
 func (a *machine) profileTarget(r *http.Request) (found *machine, queryErr, err error) {
 	mu.Lock()
 	defer mu.Unlock()

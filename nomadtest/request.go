@@ -18,7 +18,7 @@ const (
 	profilePrefix  = "pprof/"
 )
 
-// query has the common query parameters of requests.
+// A query holds the query parameters that many endpoints have in common.
 type query struct {
 	region, prefix, filter, nextToken string
 	stale, reverse                    bool
@@ -27,7 +27,8 @@ type query struct {
 	wait                              time.Duration
 }
 
-// parse parses the query parameters in the same order as agents, and stops at the first invalid value.
+// parse parses the common query parameters in the same order as real agents do, and stops at the
+// first invalid value.
 func (a *machine) parse(r *http.Request) (query, error) {
 	values := r.URL.Query()
 	q := query{region: values.Get("region"), prefix: values.Get("prefix"), filter: values.Get("filter"),
@@ -72,9 +73,11 @@ func isWrite(r *http.Request) bool {
 	return r.Method == http.MethodPut || r.Method == http.MethodPost
 }
 
-// writeRefusal responds to an invalid query parameter, for endpoints that then continue with the request.
+// writeResponseError writes err to w if it is a *responseError, and otherwise does nothing. Some
+// callers keep handling the request afterward, because real agents do so after rejecting a query
+// parameter.
 //
-// It is called without the lock, because writing can block.
+// The caller must not hold mu, because writing can block.
 func writeResponseError(w http.ResponseWriter, err error) {
 	if f, ok := err.(*responseError); ok {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -83,22 +86,24 @@ func writeResponseError(w http.ResponseWriter, err error) {
 	}
 }
 
-// decodeBody decodes the JSON body of a request. as is the type name in the error messages of agents.
-func decodeBody(r *http.Request, into any, as string) error {
+// decodeBody decodes the JSON body of a request. Its errors call the target type typeName, so that
+// they match the errors of real agents.
+func decodeBody(r *http.Request, into any, typeName string) error {
 	if r.Body == http.NoBody {
 		return errors.New("Request body is empty")
 	}
 	err := json.NewDecoder(r.Body).Decode(into)
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		if mismatch.Field == "" {
-			return fmt.Errorf("json: cannot unmarshal %s into Go value of type %s", mismatch.Value, as)
+			return fmt.Errorf("json: cannot unmarshal %s into Go value of type %s", mismatch.Value, typeName)
 		}
-		_, mismatch.Struct, _ = strings.Cut(as, ".")
+		_, mismatch.Struct, _ = strings.Cut(typeName, ".")
 	}
 	return err
 }
 
-// uuidKey parses an ID as Nomad's state store does. Hyphens and case are ignored.
+// uuidKey parses an ID as Nomad's state store does, ignoring hyphens and case. If whole is false,
+// id may be a prefix of a UUID.
 func uuidKey(id string, whole bool) (string, error) {
 	if whole && len(id) != 36 {
 		return "", errorf(500, "UUID must be 36 characters")
@@ -133,7 +138,7 @@ func boolFrom(query url.Values, name, message string) (bool, error) {
 	return boolOf(text, fmt.Sprintf("%s: Failed to parse value of %q (%s) as a bool", message, name, text))
 }
 
-// tokenOf returns the token of a request, from X-Nomad-Token or Authorization.
+// tokenOf returns the token in the request's X-Nomad-Token or Authorization header.
 func tokenOf(r *http.Request) string {
 	if token := r.Header.Get("X-Nomad-Token"); token != "" {
 		return strings.TrimSpace(token)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// refusal is an error response in plain text, as agents send it.
+// A responseError is an error response with a plain-text body, as agents send it.
 type responseError struct {
 	status int
 	text   string
@@ -20,25 +20,25 @@ type responseError struct {
 
 func (f *responseError) Error() string { return f.text }
 
-// refusalKind is how an error changes when agents forward it.
+// An errorKind determines what happens to an error when an agent forwards it.
 type errorKind int
 
 const (
-	plainKind errorKind = iota // each agent that forwards it adds a prefix
-	codedKind                  // keeps its status and message
+	plainKind errorKind = iota // each agent that forwards the error adds a prefix
+	codedKind                  // the error is forwarded unchanged
 )
 
 func errorf(status int, format string, args ...any) error {
 	return &responseError{status: status, text: fmt.Sprintf(format, args...)}
 }
 
-// codedf returns an error that keeps its status and message when agents forward it.
+// codedErrorf is like errorf, but the error keeps its status and message when an agent forwards it.
 func codedErrorf(status int, format string, args ...any) error {
 	return &responseError{status: status, text: fmt.Sprintf(format, args...), kind: codedKind}
 }
 
-// invalidMethod is the response to a wrong HTTP method (405). Agents send the same message when the agent has the wrong
-// role (501).
+// invalidMethod returns the error "Invalid method" with the given status. Agents send it with 405
+// for the wrong HTTP method, and with 501 if they have the wrong role for the endpoint.
 func invalidMethod(status int) error { return errorf(status, "Invalid method") }
 
 const (
@@ -51,14 +51,15 @@ const (
 
 const noLeader = "No cluster leader"
 
-// noRegion is the message for a region without a server in the pool.
+// noRegion is the error message for a region that has no running server in the gossip pool.
 const noRegion = "No path to region"
 
-// errNoEndpoint is the response to a path that the agent's version does not have.
+// errNoEndpoint is the response to a path that does not exist in the agent's version.
 var errNoEndpoint = errorf(404, "")
 
-// notImitated is the response to a request that real agents know. It is not 404: a program could take that for the absence
-// of what it asked for.
+// notImitated returns the response to a request that this package does not simulate. The status is
+// 501 rather than 404, because a program would take 404 to mean that the requested object does not
+// exist.
 func notImitated(r *http.Request) error {
 	return errorf(http.StatusNotImplemented, "nomadtest does not imitate %s %s. Give the agent a response: "+
 		"agent.Inject(nomadtest.Status(200, `{}`), nomadtest.On(%q))", r.Method, r.URL.Path, r.URL.Path)
@@ -70,17 +71,19 @@ var (
 	errNoLeader   = errorf(500, noLeader)
 	errNoRegion   = errorf(500, noRegion)
 
-	// errNotRegistered is no response: until a client has registered with a server, it does not respond to what it
-	// would ask one for.
+	// errNotRegistered is never sent as a response. It signals that the request needs a server and
+	// has to wait until the client agent has registered with one.
 	errNotRegistered = errors.New("the client has not registered")
 )
 
-// errEnded is the response of a log stream to an invalid token: status 200 and no data.
+// errEmptyStream is the response of a log stream to an invalid token. It has status 200 and an
+// empty body.
 var errEmptyStream = errorf(http.StatusOK, "")
 
 var errTwoTargets = errorf(400, "Cannot target node and server simultaneously")
 
-// remote returns an error from another agent as this agent reports it.
+// forwardedError returns err as an agent reports it after receiving it from another agent. Most
+// errors get the prefix "rpc error: ".
 func forwardedError(err error) error {
 	f, ok := errors.AsType[*responseError](err)
 	if !ok || f.kind == codedKind || f.text == permissionDenied {
@@ -91,7 +94,8 @@ func forwardedError(err error) error {
 
 // writeError writes an error response.
 //
-// An error that other agents passed on has a prefix. Agents recognize a permission error by the end of its message.
+// A forwarded error has a prefix, so like a real agent, writeError recognizes a permission error by
+// the end of its message.
 func (a *machine) writeError(w http.ResponseWriter, err error) {
 	status := http.StatusInternalServerError
 	text := err.Error()
@@ -109,10 +113,11 @@ func (a *machine) writeError(w http.ResponseWriter, err error) {
 	fmt.Fprint(w, text)
 }
 
-// handler returns a value to send as JSON, nil for an empty body, or an error. It is called with the lock held.
+// A handler returns a value to send as JSON, nil for an empty body, or an error. It is called with
+// mu held.
 type handler func(a *machine, r *http.Request) (any, error)
 
-// decide calls a handler with the lock held. It aborts the request if the agent is stopped.
+// callLocked calls serve with mu held. It aborts the request if the agent is stopped.
 func (a *machine) callLocked(serve handler, r *http.Request) (any, error) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -122,14 +127,15 @@ func (a *machine) callLocked(serve handler, r *http.Request) (any, error) {
 	return serve(a, r)
 }
 
-// withMeta is a response with the index and leader headers.
+// A withMeta is a handler's result together with the metadata for the index, leader and pagination
+// headers.
 type withMeta struct {
 	body    any
-	status  int // 0 for 200
+	status  int // status code of an error response; 0 for success
 	index   int
 	server  *machine
-	next    string // token of the next page, if any
-	message string // replaces the body if status is set
+	next    string // token for the next page; empty on the last page
+	message string // sent instead of body if status is set
 }
 
 // writeHeaders writes the index, leader and pagination headers.
@@ -155,13 +161,14 @@ func (m withMeta) writeHeaders(h http.Header) {
 	h.Set("X-Nomad-Lastcontact", strconv.FormatInt(contact.Milliseconds(), 10))
 }
 
-// Indexes in the state of a cluster without jobs.
+// These are the Raft indexes that a cluster without jobs reports.
 const (
-	firstIndex     = 1 // initial state
+	firstIndex     = 1 // index of the initial state
 	schedulerIndex = 5
 )
 
-// writeJSON writes a JSON response, indented if the request has the parameter pretty.
+// writeJSON writes result as JSON. The output is indented if the request has the query parameter
+// "pretty".
 func writeJSON(w http.ResponseWriter, r *http.Request, result any) {
 	indent := ""
 	if pretty, ok := r.URL.Query()["pretty"]; ok && pretty[0] != "0" {
@@ -177,7 +184,8 @@ func writeJSON(w http.ResponseWriter, r *http.Request, result any) {
 	w.Write(body)
 }
 
-// encoded is JSON as agents write it. Only after indented JSON there is a line break.
+// encoded returns the JSON encoding of value as agents write it. The output ends with a newline
+// only if it is indented.
 func encoded(value any, indent string) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
@@ -190,7 +198,7 @@ func encoded(value any, indent string) ([]byte, error) {
 	return text.Bytes(), err
 }
 
-// contentLength sets Content-Length for short bodies, as package http does.
+// contentLength sets the Content-Length header if the body is short, as net/http does.
 func contentLength(w http.ResponseWriter, body []byte) {
 	if len(body) <= 2048 {
 		w.Header().Set("Content-Length", strconv.Itoa(len(body)))

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// accept returns the error response to a request that an endpoint does not take: for its path, its method, the agent's
-// role or the token.
+// checkRequest returns an error response if the endpoint does not exist, or if it rejects the
+// request because of the method, the agent's role or the token.
 func (a *machine) checkRequest(target endpoint, r *http.Request) error {
 	get := r.Method == http.MethodGet
 	write := isWrite(r)
@@ -32,11 +32,11 @@ func (a *machine) checkRequest(target endpoint, r *http.Request) error {
 	return a.authorize(r, target.how, target.need)
 }
 
-// authenticate checks the token of a request to the task API on the unix socket. It reports whether the request may continue, and
-// otherwise writes an error response.
+// authenticate checks the token of a request to the task API on the unix socket. It reports whether
+// the request may continue, and otherwise writes an error response.
 //
-// Every request needs a token there, with or without ACLs. The agent has the token checked by a server, and gives the same response to
-// every failure of that call, such as an election.
+// The task API requires a token even if ACLs are disabled. The agent asks a server to check the
+// token, and gives the same response whenever that call fails, for example during an election.
 func (a *machine) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	if _, err := a.parse(r); err != nil {
 		writeResponseError(w, err)
@@ -58,14 +58,16 @@ func (a *machine) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	return false
 }
 
-// whoAmI returns the tokenStatus of a request, as seen by the leader of the request's region, or by any of its servers for a stale query.
+// whoAmI returns the tokenStatus of the request's token. The token is checked by the leader of the
+// request's region, or by any server of that region for a stale query.
 func (a *machine) whoAmI(r *http.Request) (any, error) {
 	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		return a.tokenChecker(server).checkToken(r, anyToken), nil
 	})
 }
 
-// mux finds the endpoint of a path, and redirects paths that are not clean. Real agents use the same.
+// mux finds the endpoint for a path, and redirects paths that are not in canonical form. Real
+// agents use an http.ServeMux too.
 var mux = http.NewServeMux()
 
 func init() {
@@ -74,7 +76,8 @@ func init() {
 	}
 }
 
-// route returns the endpoint of a request. For a path that is not clean, that is one which redirects.
+// route returns the endpoint that handles r. If the path is not in canonical form, the returned
+// endpoint redirects the request.
 func (a *machine) route(r *http.Request) endpoint {
 	handler, pattern := mux.Handler(r)
 	found, isClean := handler.(endpoint)
@@ -93,7 +96,8 @@ func (a *machine) route(r *http.Request) endpoint {
 	return found
 }
 
-// serveOther handles all paths for which there is no endpoint. Nomad has none either where others are imitated.
+// serveOther handles the paths that match no endpoint. It responds with 404 if the path cannot
+// exist in Nomad either, and otherwise with an error which says that the path is not simulated.
 func (a *machine) serveOther(r *http.Request) (any, error) {
 	if !strings.HasPrefix(r.URL.Path, "/v1/") || fullySimulated.MatchString(r.URL.Path) {
 		return nil, errNoEndpoint
@@ -101,10 +105,10 @@ func (a *machine) serveOther(r *http.Request) (any, error) {
 	return nil, notImitated(r)
 }
 
-// imitated matches the paths of all endpoints whose kind is imitated as a whole.
+// fullySimulated matches the parts of the API in which every endpoint of Nomad is simulated.
 var fullySimulated = regexp.MustCompile(`^/v1/(agent|status|regions|nodes|node)(/|$)`)
 
-// logRequest logs a finished request if the log is being streamed.
+// logRequest logs a finished request, but only if someone is streaming the agent's log.
 func (a *machine) logRequest(r *http.Request, began time.Time) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -113,7 +117,8 @@ func (a *machine) logRequest(r *http.Request, began time.Time) {
 	}
 }
 
-// answer writes the agent's own response, without faults.
+// serveEndpoint routes a request to its endpoint and writes the response. The caller has already
+// applied any injected faults.
 func (a *machine) serveEndpoint(w http.ResponseWriter, r *http.Request) {
 	target := a.route(r)
 	var result any
@@ -148,7 +153,8 @@ func (a *machine) serveEndpoint(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// awaitRegistered is like await, but also blocks until an agent in client mode has registered with a server.
+// awaitRegistered is like await, but if the request needs a server, it also blocks until a client
+// agent has registered with one.
 func (a *machine) awaitRegistered(serve handler, r *http.Request) (any, error) {
 	for {
 		result, err := a.await(serve, r)
@@ -159,10 +165,10 @@ func (a *machine) awaitRegistered(serve handler, r *http.Request) (any, error) {
 	}
 }
 
-// await calls a handler and blocks where agents block.
+// await calls serve, and blocks in the cases in which a real agent would.
 //
-// A request with an index waits for newer state or for the wait time of the request. With real delays, a request that
-// needs a leader first waits for one.
+// A blocking query waits until the state is newer than its index, or until its wait time is over.
+// With RealDelays, a request that needs a leader first waits up to leaderWait for one.
 func (a *machine) await(serve handler, r *http.Request) (any, error) {
 	result, err := a.callLocked(serve, r)
 	if err != nil && a.realDelays && strings.HasSuffix(err.Error(), noLeader) {
@@ -178,7 +184,9 @@ func (a *machine) await(serve handler, r *http.Request) (any, error) {
 	if q.wait <= 0 || q.wait > maxWait {
 		q.wait = maxWait
 	}
-	until := time.Now().Add(q.wait + q.wait/16) // real agents add up to a sixteenth, and a program has to wait for that
+	// Real agents add up to a sixteenth of the wait time as jitter. Always add the maximum, because
+	// programs have to allow for it.
+	until := time.Now().Add(q.wait + q.wait/16)
 	for time.Now().Before(until) {
 		pause(r, min(time.Until(until), pollInterval))
 		result, err = a.callLocked(serve, r)
@@ -189,16 +197,15 @@ func (a *machine) await(serve handler, r *http.Request) (any, error) {
 	return result, err
 }
 
-// Limits and poll interval of blocking queries.
+// These constants control blocking queries.
 const (
-	maxWait      = 5 * time.Minute // also the default
+	maxWait      = 5 * time.Minute // the default and maximum wait time
 	pollInterval = 50 * time.Millisecond
 )
 
-// mustRun aborts the request if the agent is stopped.
-//
-// Otherwise it returns the request with a context that ends when the agent stops, and a function that releases the
-// context.
+// beginRequest counts r as in progress. It returns a copy of r whose context is canceled when the
+// agent stops, and a function to call when the request is done. If the agent is already stopped,
+// beginRequest aborts the request.
 func (a *machine) beginRequest(r *http.Request) (*http.Request, func()) {
 	mu.Lock()
 	defer mu.Unlock()

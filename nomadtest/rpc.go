@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// This file has the rules by which agents forward requests: from a client to a server, to the leader, to another
-// region, or to the agent in the request. Each agent prepends "rpc error: " to an error.
+// This file simulates how agents forward requests: from a client agent to a server, to the leader,
+// to another region, or to the agent that the request names. Each agent that forwards an error
+// prepends "rpc error: " to it.
 
-// readState passes a request on to the leader of its region, and then checks its token and reads from the region's state.
+// readState forwards a request to the leader of the requested region, or to any of its servers for
+// a stale query. It then checks the token and calls read with that server.
 func (a *machine) readState(r *http.Request, need permission, read func(server *machine, q query) (any, error)) (any, error) {
 	q, err := a.parse(r)
 	if err != nil {
@@ -24,8 +26,9 @@ func (a *machine) readState(r *http.Request, need permission, read func(server *
 	})
 }
 
-// tokenChecker returns the agent whose tokens count for a request that has reached a server. Each region has tokens of its own. Within
-// a region, the options of the agent that received the request apply.
+// tokenChecker returns the agent whose ACL settings apply to a request that has been forwarded to
+// server. Each region has its own tokens, so a request to another region is checked by that server.
+// Otherwise it is checked by the agent that first received it.
 func (a *machine) tokenChecker(server *machine) *machine {
 	if server.region != a.region {
 		return server
@@ -33,7 +36,8 @@ func (a *machine) tokenChecker(server *machine) *machine {
 	return a
 }
 
-// callServer calls a server: the agent itself or, for an agent in client mode, the first reachable server in its list.
+// callServer runs call on a server. A server agent handles the call itself, and a client agent uses
+// the first reachable server in its list.
 func callServer[T any](a *machine, call func(server *machine) (T, error)) (T, error) {
 	if a.server {
 		return call(a)
@@ -53,7 +57,8 @@ func callServer[T any](a *machine, call func(server *machine) (T, error)) (T, er
 	return out, forwardedError(err)
 }
 
-// noUpstream returns the error of a client without a reachable server.
+// noUpstream returns the error of a client agent that cannot reach any server. It also rotates the
+// agent's list of servers, as a failed call does.
 func (a *machine) noUpstream() error {
 	if len(a.servers) == 0 {
 		return errorf(500, "no servers")
@@ -63,7 +68,8 @@ func (a *machine) noUpstream() error {
 	return errorf(500, "rpc error: failed to get conn: dial tcp %s: connect: connection refused", first)
 }
 
-// moveToEnd moves a server to the end of a client's list. Clients do this after any error.
+// moveToEnd moves server to the end of a client agent's list. Real client agents do this after any
+// error.
 func (a *machine) moveToEnd(server *machine) {
 	if i := slices.Index(a.servers, server.rpcAddr()); i >= 0 && len(a.servers) > 1 {
 		rest := slices.Delete(slices.Clone(a.servers), i, i+1)
@@ -71,7 +77,8 @@ func (a *machine) moveToEnd(server *machine) {
 	}
 }
 
-// inRegion calls a server of a region.
+// callInRegion runs call on a server in the given region. The call is forwarded only if server
+// belongs to a different region.
 func callInRegion[T any](server *machine, region string, call func(*machine) (T, error)) (T, error) {
 	if region == server.region {
 		return call(server)
@@ -85,7 +92,8 @@ func callInRegion[T any](server *machine, region string, call func(*machine) (T,
 	return out, forwardedError(err)
 }
 
-// consistently calls the leader of the requested region, or any of its servers for a stale read.
+// callLeader runs call on the leader of the requested region, or on any of that region's servers
+// for a stale query.
 func callLeader[T any](server *machine, q query, call func(*machine) (T, error)) (T, error) {
 	return callInRegion(server, q.region, func(server *machine) (T, error) {
 		if q.stale {
@@ -104,10 +112,12 @@ func callLeader[T any](server *machine, q query, call func(*machine) (T, error))
 	})
 }
 
-// isLocalNode reports whether id is the agent's own node, whose requests it does not forward.
+// isLocalNode reports whether id is the agent's own node ID. An agent handles requests for its own
+// node without forwarding them.
 func (a *machine) isLocalNode(id string) bool { return a.client && id == a.node }
 
-// findNode returns the node with an ID in the server's region, and the server that the node is connected to.
+// findNode looks up a node by ID in the server's region. It returns the node and the server that
+// the node is connected to.
 func (a *machine) findNode(id string) (node, server *machine, err error) {
 	key, err := uuidKey(id, true)
 	if err != nil {
@@ -115,7 +125,8 @@ func (a *machine) findNode(id string) (node, server *machine, err error) {
 	}
 	for _, n := range a.pool.nodes(a.region) {
 		if own, _ := uuidKey(n.machine.node, true); own == key {
-			// Connections are looked up by the literal ID.
+			// Nomad ignores case when it looks up the node, but needs the exact ID to find the
+			// node's connection.
 			if server := n.upstream(); n.machine.node == id && n.running && server != nil && server.pool == a.pool {
 				return n.machine, server, nil
 			}
@@ -125,7 +136,8 @@ func (a *machine) findNode(id string) (node, server *machine, err error) {
 	return nil, nil, codedErrorf(404, "Unknown node %q", id)
 }
 
-// serverNamed returns the server that a request names, which can be the agent itself.
+// serverNamed returns the server that name refers to, which may be the agent itself. The name is a
+// full member name, a server ID or "leader".
 func (a *machine) serverNamed(name, region string) (*machine, error) {
 	if name == "leader" {
 		if leader := a.pool.leader(a.region); leader != nil {
@@ -145,14 +157,17 @@ func (a *machine) serverNamed(name, region string) (*machine, error) {
 	return nil, errorf(500, "unknown Nomad server %s", name)
 }
 
-// destination is the target of a request: a node, a server or neither.
+// A destination is the agent that a request is addressed to. If node and server are both empty, any
+// server in the region can handle the request.
 type destination struct {
 	node, server string
 	region       string
-	check        func(server *machine) error // check by each server that forwards the request, or nil
+
+	// check, if not nil, is run on each server that the request passes through.
+	check func(server *machine) error
 }
 
-// allowedBy returns an error if a server's check rejects the request.
+// allowedBy runs the destination's check, if it has one, on server.
 func (to destination) allowedBy(server *machine) error {
 	if to.check == nil {
 		return nil
@@ -160,7 +175,8 @@ func (to destination) allowedBy(server *machine) error {
 	return to.check(server)
 }
 
-// reach returns the target agent of a request that a server has received.
+// findTarget follows a request from the server that received it to its destination, and returns the
+// agent there.
 func (a *machine) findTarget(to destination) (*machine, error) {
 	if err := to.allowedBy(a); err != nil {
 		return nil, err
@@ -187,7 +203,7 @@ func (a *machine) findTarget(to destination) (*machine, error) {
 	})
 }
 
-// mayDebug returns an error unless enable_debug or ACLs are on.
+// checkDebugAllowed returns a permission error unless the agent has enable_debug or ACLs turned on.
 func (a *machine) checkDebugAllowed() error {
 	if !a.acls && !a.debug {
 		return errPermission

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// serveSelf handles self: the response of a recorded server, with the values of this agent.
+// serveSelf handles /v1/agent/self. The response is a recording from a real server, filled in with
+// this agent's values.
 func (a *machine) serveSelf(*http.Request) (any, error) {
 	if a.config == nil {
 		config, err := encoded(a.configuration(), "")
@@ -26,7 +27,7 @@ func (a *machine) serveSelf(*http.Request) (any, error) {
 	return object{"config": a.config, "member": member, "stats": a.stats()}, nil
 }
 
-// configuration is the recorded configuration, with the agent's own values.
+// configuration returns the recorded configuration, filled in with the agent's own values.
 func (a *machine) configuration() object {
 	config := recordedSelf(a.version, "config")
 	set := func(path string, value any) {
@@ -73,7 +74,7 @@ func (a *machine) configuration() object {
 	return config
 }
 
-// stats are the recorded statistics, with those that change.
+// stats returns the recorded statistics, updated with the agent's current state.
 func (a *machine) stats() object {
 	stats := recordedSelf(a.version, "stats")
 	maps.Copy(stats["runtime"].(object), object{

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// serveOwnToken handles acl/token/self, with which programs find out whether a token is valid. It requires no right.
+// serveOwnToken handles /v1/acl/token/self, which programs call to find out whether a token is
+// valid. The endpoint requires no permission.
 func (a *machine) serveOwnToken(r *http.Request) (any, error) {
 	if !a.acls && !a.authenticatesOwnToken() {
 		return nil, errNoACLs
@@ -18,10 +19,12 @@ func (a *machine) serveOwnToken(r *http.Request) (any, error) {
 	})
 }
 
-// describesAnyCaller reports whether acl/token/self authenticates a request as other endpoints do. Older versions only look up its secret.
+// authenticatesOwnToken reports whether /v1/acl/token/self authenticates a request as other
+// endpoints do. Older versions of Nomad only look up the token's secret.
 func (a *machine) authenticatesOwnToken() bool { return a.atLeast(1, 10, 1) }
 
-// describeToken returns the document of a request's token. Its policies are named after its rights, such as agent-read.
+// describeToken returns the JSON object that describes the request's token. The token's policies
+// are named after its rights, such as agent-read.
 func (a *machine) describeToken(r *http.Request) (object, error) {
 	if !a.acls {
 		return tokenDocument("acls-disabled", "", nil), nil
@@ -42,7 +45,8 @@ func (a *machine) describeToken(r *http.Request) (object, error) {
 	return document, nil
 }
 
-// whyNotDescribed returns the error response of acl/token/self to a token, or nil.
+// ownTokenError returns the error with which /v1/acl/token/self rejects a token, or nil if the
+// token is accepted.
 func (a *machine) ownTokenError(secret string, status tokenStatus) error {
 	if a.authenticatesOwnToken() {
 		switch status {
@@ -61,7 +65,8 @@ func (a *machine) ownTokenError(secret string, status tokenStatus) error {
 	case status == malformed:
 		return errorf(500, badUUID)
 	}
-	return nil // also for a token that has expired
+	// Older versions accept even an expired token here.
+	return nil
 }
 
 func tokenDocument(accessor, secret string, rights []string) object {

@@ -10,10 +10,12 @@ import (
 	"time"
 )
 
-// This file has what only the nomad command and other tools request. It responds as in a cluster without jobs: empty
-// lists and constant values. That is enough for nomad status, node status and operator debug. Writes are not supported.
+// This file implements the endpoints that only the nomad command and other tools call. They respond
+// as they would in a cluster without jobs, mostly with empty lists and constant values. That is
+// enough for nomad status, nomad node status and nomad operator debug. Writes are not supported.
 
-// list returns a handler for a constant list. With anyToken, only management tokens see the items.
+// list returns a handler that responds with a fixed list. Only management tokens see the items.
+// Other tokens that have the required permission get an empty list.
 func list(need permission, index int, items ...any) handler {
 	return func(a *machine, r *http.Request) (any, error) {
 		return a.readState(r, need, func(server *machine, _ query) (any, error) {
@@ -26,7 +28,8 @@ func list(need permission, index int, items ...any) handler {
 	}
 }
 
-// one returns a handler for an object with a name, and responds with 404 to other names.
+// namedObject returns a handler that responds with body if the last element of the path is name.
+// Otherwise, or if name is empty, the handler responds with status 404 and the given error message.
 func namedObject(name string, body any, index int, missing string) handler {
 	return func(a *machine, r *http.Request) (any, error) {
 		return a.readState(r, management, func(server *machine, _ query) (any, error) {
@@ -38,10 +41,13 @@ func namedObject(name string, body any, index int, missing string) handler {
 	}
 }
 
-// jobLists matches the lists of a job. An ID can have slashes.
+// jobLists matches the paths that list a job's allocations, evaluations or deployments. A job ID
+// may contain slashes.
 var jobLists = regexp.MustCompile(`^/v1/job/.+/(allocations|evaluations|deployments)$`)
 
-// serveJob handles job/. No job exists, but agents look for the lists of a job, and for its latest deployment, without looking for the job.
+// serveJob handles the paths below /v1/job/. No jobs exist, so most requests get status 404.
+// Requests for a job's lists or its latest deployment get an empty result instead, because Nomad
+// does not check whether the job exists.
 func (a *machine) serveJob(r *http.Request) (any, error) {
 	if jobLists.MatchString(r.URL.Path) {
 		return list(management, 0)(a, r)
@@ -52,7 +58,8 @@ func (a *machine) serveJob(r *http.Request) (any, error) {
 	return namedObject("", nil, 0, "job not found")(a, r)
 }
 
-// serveTyped handles plugins and volumes. Both lists are empty. Without a type, agents do not read any state.
+// serveTyped handles /v1/plugins and /v1/volumes, which both return an empty list. If the request
+// has no parameter "type", agents respond without asking a server.
 func (a *machine) serveTyped(r *http.Request) (any, error) {
 	kind := r.URL.Query().Get("type")
 	if kind == "" {
@@ -71,7 +78,7 @@ func (a *machine) serveNoACL(r *http.Request) (any, error) {
 	return nil, errNoACLs
 }
 
-// serveMetrics handles metrics. The only metric is the agent's uptime.
+// serveMetrics handles /v1/metrics. The only metric is the agent's uptime.
 func (a *machine) serveMetrics(r *http.Request) (any, error) {
 	if r.URL.Query().Get("format") == "prometheus" {
 		return nil, errorf(415, "Prometheus is not enabled")
@@ -81,7 +88,8 @@ func (a *machine) serveMetrics(r *http.Request) (any, error) {
 		"Timestamp": time.Now().UTC().Format("2006-01-02 15:04:05 -0700 MST")}, nil
 }
 
-// serveClientStats handles client/stats for the agent's own node or the node in the request.
+// serveClientStats handles /v1/client/stats for the node that the request names, or by default for
+// the agent's own node.
 func (a *machine) serveClientStats(r *http.Request) (any, error) {
 	id := r.URL.Query().Get("node_id")
 	switch {
@@ -103,7 +111,8 @@ func (a *machine) serveClientStats(r *http.Request) (any, error) {
 }
 
 func (a *machine) streamLicense(w http.ResponseWriter, _ *http.Request) error {
-	w.WriteHeader(http.StatusNoContent) // only Nomad Enterprise has one
+	// Only Nomad Enterprise has a license.
+	w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
@@ -141,7 +150,8 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 		return nil, invalidMethod(404)
 	}
 	values := r.URL.Query()
-	values.Del("stale") // only the leader knows
+	// Only the leader knows the health of the servers, so a stale query goes to the leader too.
+	values.Del("stale")
 	r = r.Clone(r.Context())
 	r.URL.RawQuery = values.Encode()
 	type server struct {
@@ -161,7 +171,8 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 			if m.isRunning() {
 				up++
 			}
-			// A real leader checks its followers every 2 s, and each response has another time. Here each request is such a check.
+			// A real leader checks its followers every 2 s, and LastContact changes with each
+			// check. Here every request counts as a new check.
 			var contact time.Duration
 			if m.isRunning() && !m.agent.isLeader() {
 				contact = 10*time.Millisecond + time.Duration(raft.healthChecks%10000)*time.Microsecond
@@ -201,7 +212,7 @@ func (a *machine) streamRoot(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// streamUI responds to browsers. There is no web UI.
+// streamUI serves a placeholder page, because the web UI is not simulated.
 func (a *machine) streamUI(w http.ResponseWriter, _ *http.Request) error {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	_, err := w.Write([]byte("<!DOCTYPE html>\n<p>nomadtest has no web UI.</p>\n"))
