@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// eventLog has what tests have published in a cluster: events and namespaces. mu guards it.
+// An eventLog holds the events and namespaces that a test has added to a cluster. It is guarded by
+// mu.
 type eventLog struct {
-	index      uint64                 // of the last write
-	regions    map[string]eventBuffer // what the leader of each region has
-	servers    map[string]eventBuffer // what each server had when it last saw a leader, by its name
-	restores   int                    // how often a snapshot has been restored
-	namespaces []namespace            // besides default
-	changed    chan struct{}          // closed and replaced when streams have something to do
+	index      uint64                 // Raft index of the last write
+	regions    map[string]eventBuffer // the events on each region's leader, keyed by region
+	servers    map[string]eventBuffer // the events replicated to each server, keyed by name
+	restores   int                    // number of snapshot restores so far
+	namespaces []namespace            // all namespaces except the default one
+	changed    chan struct{}          // closed and replaced to wake the streams
 }
 
 type namespace struct {
@@ -20,16 +21,18 @@ type namespace struct {
 	index uint64
 }
 
-// eventBuffer has the last frames of a region. It is never changed in place.
+// An eventBuffer holds the most recent frames of a region. Its frames are never modified in place,
+// so it is safe to copy.
 type eventBuffer struct {
 	frames []eventFrame
-	first  int // how many frames came before these
+	first  int // sequence number of frames[0]
 }
 
-// storedFrames is how many frames a server keeps: one more than the default of event_buffer_size.
+// storedFrames is the number of frames that a server keeps. It is one more than the default of
+// Nomad's event_buffer_size.
 const storedFrames = 101
 
-// eventFrame has the events of one write.
+// An eventFrame holds the events of one write.
 type eventFrame struct {
 	index  uint64
 	events []storedEvent
@@ -59,7 +62,7 @@ func (l *eventLog) add(region string, f eventFrame) {
 	l.wakeStreams()
 }
 
-// restore empties all buffers.
+// restore simulates the restore of a snapshot, which empties all buffers and ends all streams.
 func (l *eventLog) restore() {
 	clear(l.regions)
 	clear(l.servers)
@@ -73,7 +76,8 @@ func (l *eventLog) wakeStreams() {
 	l.changed = make(chan struct{})
 }
 
-// since returns the frames with which a stream begins. For an index that is too old these are all, and for one in the future the newest.
+// since returns the frames that a new stream receives if it starts at index. If index is older than
+// the buffer, it returns all frames. If index is in the future, it returns only the newest frame.
 func (b eventBuffer) since(index uint64) []eventFrame {
 	i := slices.IndexFunc(b.frames, func(f eventFrame) bool { return f.index >= index })
 	if i < 0 {

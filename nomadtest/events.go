@@ -10,40 +10,47 @@ import (
 	"time"
 )
 
-// Intervals of an event stream.
+// These constants control the timing of an event stream.
 const (
-	eventHeartbeat     = 30 * time.Second
-	tokenCheckInterval = time.Second      // Nomad ends the stream of a revoked token at once
-	eventWriteTimeout  = 40 * time.Second // since 1.11.2
+	eventHeartbeat = 30 * time.Second
 
-	// Since 1.11.2 nothing closes a stream on purpose. With real delays it stays silent for this long.
+	// tokenCheckInterval is how often a stream checks its token. It is short because Nomad ends a
+	// stream as soon as its token is revoked.
+	tokenCheckInterval = time.Second
+
+	// eventWriteTimeout limits each write to a stream in Nomad 1.11.2 and later.
+	eventWriteTimeout = 40 * time.Second
+
+	// Since 1.11.2, Nomad does not close a stream promptly after rejecting or ending it. With
+	// RealDelays, such a stream stays silent for these durations before it closes.
 	refusedStreamDelay = 15 * time.Second
 	endedStreamDelay   = time.Minute
 )
 
-// The reasons for which a server ends a stream, besides tokenExpired.
+// These are the messages with which a server ends a stream. It can also end one with tokenExpired.
 const (
 	subscriptionClosed = "subscription closed by server, client should resubscribe"
 	eventDropped       = "event dropped from buffer"
 )
 
-// subscription is an event stream as its server knows it.
+// A subscription is the server's side of an event stream.
 type subscription struct {
-	topics     map[string][]string // the keys of each
-	namespaces []string            // nil for all, including later ones
+	topics     map[string][]string // the requested keys for each topic
+	namespaces []string            // nil means all namespaces, including future ones
 	need       permission
 
 	server   *machine
 	stopped  <-chan struct{} // closed when the server stops
-	restores int             // of the eventLog, when the stream was opened
-	stored   []eventFrame    // what the server had when the stream was opened, as far as it has not been sent
-	next     int             // the number of the next frame after these
+	restores int             // the value of eventLog.restores when the stream opened
+	stored   []eventFrame    // frames from before the stream opened that are still unsent
+	next     int             // sequence number of the first frame to send after stored
 }
 
-// streamEvents handles event/stream.
+// streamEvents handles /v1/event/stream.
 //
-// Since 1.11.2 agents begin each response with 200 before they know whether a server accepts the request. If it does not, the response
-// ends without a byte. They do not say why a stream ends, either.
+// Since 1.11.2, agents send status 200 before they know whether a server accepts the request. If
+// the server rejects it, the response ends with an empty body. These versions also do not report
+// why a stream has ended.
 func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	index, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("index"), "0"))
 	if err != nil {
@@ -66,7 +73,9 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 				return nil, nil
 			})
 			token := a.checkToken(r, s.need)
-			isInvalid := token != allowed && token != denied // It is refused at once. Rights are checked in the region of the stream.
+			// An invalid token is always rejected. Missing rights are noticed only if the request
+			// reaches the stream's region, because they are checked there.
+			isInvalid := token != allowed && token != denied
 			if isInvalid || token == denied && refused == nil {
 				refused = errPermission
 			}
@@ -84,7 +93,8 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	w.Header().Set("Cache-Control", "no-cache")
 	if startsEarly {
 		w.Header().Set("Connection", "close")
-		w.Header().Set("Transfer-Encoding", "identity") // it ends with its connection
+		// Disable chunked encoding, so that the body ends when the connection closes.
+		w.Header().Set("Transfer-Encoding", "identity")
 	}
 	http.NewResponseController(w).Flush()
 	if refused != nil {
@@ -103,7 +113,8 @@ func (a *machine) streamEvents(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// sendEvents sends frames and heartbeats. It returns the reason for which the server ends the stream, or nothing if a connection is lost.
+// sendEvents sends frames and heartbeats until the stream ends. If the server ends the stream,
+// sendEvents returns the reason. If a connection is lost, it returns the empty string.
 func (a *machine) sendEvents(w http.ResponseWriter, r *http.Request, s *subscription) (reason string) {
 	stream := http.NewResponseController(w)
 	send := func(line any) bool {
@@ -131,7 +142,8 @@ func (a *machine) sendEvents(w http.ResponseWriter, r *http.Request, s *subscrip
 		switch {
 		case reason != "":
 			return reason
-		case line != nil && token == expired: // Nomad notices that only when it has an event to send
+		case line != nil && token == expired:
+			// Nomad notices an expired token only when it has an event to send.
 			return tokenExpired
 		case line != nil:
 			if !send(line) {
@@ -150,7 +162,8 @@ func (a *machine) sendEvents(w http.ResponseWriter, r *http.Request, s *subscrip
 	}
 }
 
-// parseTopics returns the keys of each topic in a query.
+// parseTopics parses the values of the query parameter "topic", and returns the requested keys for
+// each topic.
 func parseTopics(values []string) (map[string][]string, error) {
 	if len(values) == 0 {
 		values = []string{"*"}
@@ -169,7 +182,9 @@ func parseTopics(values []string) (map[string][]string, error) {
 	return topics, nil
 }
 
-// rightForTopics returns what a token needs for the topics of an event stream. Tokens here have no rights for jobs.
+// permissionForTopics returns the permission that a stream with the given topics requires. This
+// package has no rights for jobs and other objects, so every topic except Node requires a
+// management token.
 func permissionForTopics(topics map[string][]string) permission {
 	if len(topics) == 1 && topics["Node"] != nil {
 		return nodeRead
@@ -177,7 +192,8 @@ func permissionForTopics(topics map[string][]string) permission {
 	return management
 }
 
-// replicateEvents gives a server the events of its region if it sees a leader, and returns those that it has then.
+// replicateEvents brings a server up to date with the events of its region, provided that it is
+// running and has a leader. It returns the events that the server then has.
 func (a *machine) replicateEvents() eventBuffer {
 	if a.running && a.pool.leader(a.region) != nil {
 		a.events.servers[a.name] = a.events.regions[a.region]
@@ -185,7 +201,7 @@ func (a *machine) replicateEvents() eventBuffer {
 	return a.events.servers[a.name]
 }
 
-// begin subscribes at a server. It is called with the lock.
+// begin starts the subscription on server. The caller must hold mu.
 func (s *subscription) begin(server *machine, index uint64, namespace string) {
 	s.server = server
 	s.stopped = server.runContext.Done()
@@ -207,14 +223,15 @@ func (s *subscription) isRestored() bool {
 	return s.restores != s.server.events.restores
 }
 
-// sentFrame is a line of a stream.
+// A sentFrame is the JSON form of one line of an event stream.
 type sentFrame struct {
 	Index  uint64
 	Events []object
 }
 
-// take returns the next frame with events of the subscription. If there is none, it returns a channel that is closed when there may be one,
-// or the reason why the stream ends.
+// take returns the next frame that has events for the subscription. If there is none yet, it
+// returns a channel that is closed when there may be one. If the stream has to end, it returns the
+// reason.
 func (s *subscription) take() (line *sentFrame, changed <-chan struct{}, reason string) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -244,7 +261,8 @@ func (s *subscription) take() (line *sentFrame, changed <-chan struct{}, reason 
 	return nil, s.server.events.changed, ""
 }
 
-// matches returns how often an event is sent: once for each key that selects it. The key * is a wildcard only if it stands alone.
+// matches returns how many times e is sent on the stream, which is once for each key that selects
+// it. The key "*" acts as a wildcard only if it is the only key.
 func (s *subscription) matches(e storedEvent) (n int) {
 	isOtherNamespace := e.namespace != "" && s.namespaces != nil && !slices.Contains(s.namespaces, e.namespace)
 	isUnreportedPurge := e.deleted && e.topic == "Job" && !s.server.atLeast(1, 7, 5)
@@ -264,7 +282,8 @@ func (s *subscription) matches(e storedEvent) (n int) {
 	return n
 }
 
-// objectNames has the topics whose objects have another name in a payload.
+// objectNames maps a topic to the key of its object in an event's payload, for the topics where the
+// two differ.
 var objectNames = map[string]string{
 	"ACLAuthMethod": "AuthMethod", "CSIPlugin": "Plugin", "CSIVolume": "Volume", "HostVolume": "Volume", "Variable": "Metadata",
 }

@@ -14,7 +14,7 @@ import (
 // maxHistory is the minimum number of log entries that an agent keeps.
 const maxHistory = 1000
 
-// isLevel reports whether agents accept a name as the level of a live log.
+// isLevel reports whether name is a log level that agents accept for a log stream.
 func isLevel(name string) bool { return nomad.LevelTrace.Includes(nomad.LogLevel(name)) }
 
 // text formats an entry as a line of a text log.
@@ -26,7 +26,8 @@ func (e entry) text() string {
 			line.WriteByte(':')
 		}
 		value := fmt.Sprint(e.fields[i+1])
-		if value == "" || strings.ContainsFunc(value, func(r rune) bool { return r < '-' || r > '~' }) { // such as a space, & and µ
+		if value == "" || strings.ContainsFunc(value, func(r rune) bool { return r < '-' || r > '~' }) {
+			// Quote values that are empty or contain characters such as a space, & or µ.
 			value = strconv.Quote(value)
 		}
 		fmt.Fprintf(&line, " %v=%s", e.fields[i], value)
@@ -34,7 +35,8 @@ func (e entry) text() string {
 	return line.String() + "\n"
 }
 
-// object formats an entry as a line of a JSON log. Values that JSON does not support are written as strings.
+// jsonLine formats an entry as a line of a JSON log. Values that cannot be encoded as JSON are
+// written as strings.
 func (e entry) jsonLine() string {
 	object := map[string]any{"@level": e.level, "@message": e.message, "@module": e.module,
 		"@timestamp": e.at.Format("2006-01-02T15:04:05.000000Z07:00")}
@@ -49,14 +51,17 @@ func (e entry) jsonLine() string {
 	return string(encoded) + "\n"
 }
 
-// emit is Log with the lock held.
+// emit is like Log, but the caller must hold mu.
 func (a *machine) emit(level, module, message string, fields ...any) {
 	if n := len(fields); n%2 != 0 {
 		fields = append(fields[:n-1:n-1], "EXTRA_VALUE_AT_END", fields[n-1])
 	}
 	e := entry{time.Now().UTC(), level, module, message, fields}
-	if nomad.LevelInfo.Includes(nomad.LogLevel(level)) { // log_level is INFO
-		if len(a.history) == 0 && a.server { // By this entry readers know that the log of a server has no earlier part.
+	if nomad.LevelInfo.Includes(nomad.LogLevel(level)) {
+		// The history keeps only the entries that an agent with log_level INFO would write.
+		if len(a.history) == 0 && a.server {
+			// A real server logs this entry at startup. It tells readers that they have reached the
+			// beginning of the log.
 			a.history = append(a.history, entry{e.at, "info", "nomad.raft", "initial configuration", []any{"index", 0, "servers", []string{}}})
 		}
 		if len(a.history) == 2*maxHistory {
@@ -75,7 +80,8 @@ func (a *machine) emit(level, module, message string, fields ...any) {
 
 // Log adds an entry to the agent's log, where log streams and MonitorExport pick it up.
 //
-// level is trace, debug, info, warn or error; Log panics on any other level. fields are alternating names and values, as in log/slog.
+// The level must be trace, debug, info, warn or error; Log panics on any other level. The fields
+// are alternating names and values, as in log/slog.
 func (a *machine) Log(level, module, message string, fields ...any) {
 	panicUnless(isLevel(level) && level != "off", "level %q: want trace, debug, info, warn or error", level)
 	mu.Lock()
@@ -83,7 +89,8 @@ func (a *machine) Log(level, module, message string, fields ...any) {
 	a.emit(level, module, message, fields...)
 }
 
-// subscribe returns a listener. stop ends the subscription.
+// subscribe returns a listener for the agent's new log entries, and a function that ends the
+// subscription. The caller must hold mu when it calls subscribe, but not when it calls stop.
 func (a *machine) subscribe() (l *listener, stop func()) {
 	l = &listener{entries: make(chan entry, 512)}
 	a.listeners = append(a.listeners, l)

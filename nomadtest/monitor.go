@@ -14,10 +14,10 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// heartbeat is the interval of heartbeats in a log stream.
+// logHeartbeatInterval is the time between heartbeats in a log stream.
 const logHeartbeatInterval = time.Second
 
-// frames writes a log stream, in frames or plain.
+// A logWriter writes a log stream, either as JSON frames or as plain text.
 type logWriter struct {
 	w     http.ResponseWriter
 	plain bool
@@ -34,7 +34,8 @@ func (f logWriter) begin() {
 // frameSize is the maximum size of a frame's data.
 const frameSize = 1024
 
-// write sends a piece of a log: plain, or in frames with their offset in the piece.
+// write sends text to the client. Unless the stream is plain, the text is split into frames, each
+// of which carries its offset within text.
 func (f logWriter) write(text string) error {
 	var err error
 	if f.plain {
@@ -62,7 +63,7 @@ func (f logWriter) heartbeat() error {
 	return err
 }
 
-// streamMonitor handles monitor. It is called without the lock.
+// streamMonitor handles /v1/agent/monitor. It is called without mu held.
 func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
 		return errorf(400, "nomadtest: a real agent ends when it is asked for its log over a WebSocket")
@@ -90,7 +91,7 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	return a.stream(out, r, target, nomad.LogLevel(level), asJSON)
 }
 
-// stream sends the target's new log entries.
+// stream sends the new log entries of target until the request ends or target stops.
 func (a *machine) stream(out logWriter, r *http.Request, target *machine, level nomad.LogLevel, asJSON bool) error {
 	mu.Lock()
 	listener, stop := target.subscribe()
@@ -112,7 +113,7 @@ func (a *machine) stream(out logWriter, r *http.Request, target *machine, level 
 	})
 }
 
-// follow sends entries and heartbeats until the request ends.
+// follow sends entries and heartbeats until the request ends or the listener is closed.
 func (f logWriter) follow(r *http.Request, l *listener, text func(entry) string) error {
 	ticker := time.NewTicker(logHeartbeatInterval)
 	defer ticker.Stop()
@@ -124,7 +125,8 @@ func (f logWriter) follow(r *http.Request, l *listener, text func(entry) string)
 				return nil
 			}
 			piece := text(e)
-			for range len(l.entries) { // send the queued entries together
+			// Send all queued entries in a single write.
+			for range len(l.entries) {
 				piece += text(<-l.entries)
 			}
 			if piece != "" {
@@ -143,7 +145,7 @@ func (f logWriter) follow(r *http.Request, l *listener, text func(entry) string)
 	return nil
 }
 
-// streamExport handles monitor/export. It is called without the lock.
+// streamExport handles /v1/agent/monitor/export. It is called without mu held.
 func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	onDisk, err := boolFrom(query, "on_disk", "Unknown value for on-disk")
@@ -177,11 +179,14 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if forwarded {
-		// Servers forward this to another server as a request for monitor.
+		// When a real server forwards an export to another server, it sends it as an ordinary
+		// monitor request.
 		return a.stream(out, r, target, nomad.LevelInfo, false)
 	}
 	if !target.atLeast(1, 10, 4) {
-		return nil // it does not know the request, and the agent that forwarded it does not say so
+		// The target is too old to support exports, and the forwarding agent does not report that
+		// as an error.
+		return nil
 	}
 	if onDisk && target.logFile == "" {
 		return errorf(400, "No nomad log file defined")
@@ -201,7 +206,8 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	if !onDisk && !sent && !follow {
-		out.write("-- No entries --\n") // as journalctl prints it
+		// This is what journalctl prints if it finds nothing.
+		out.write("-- No entries --\n")
 	}
 	if follow {
 		return out.follow(r, listener, func(e entry) string { return e.text() })
@@ -209,14 +215,16 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// unitName matches the name of a systemd unit without its suffix, maybe with the name of an instance.
+// unitName matches the name of a systemd unit without its suffix. The name may include an instance,
+// as in nomad@server.
 var unitName = regexp.MustCompile(`^[\w\\-]*(@[\w\\-]+)?$`)
 
 var unitSuffixes = []string{
 	"automount", "device", "mount", "path", "scope", "service", "slice", "socket", "swap", "target", "timer",
 }
 
-// checkService returns the error response to a service_name that is no unit of systemd, or not Nomad's.
+// checkService returns an error response unless service is a valid systemd unit name that contains
+// "nomad".
 func checkService(service string) error {
 	name := service
 	suffix := "service"
@@ -237,10 +245,10 @@ func checkService(service string) error {
 	return nil
 }
 
-// streamTarget returns the agent whose log a request is for, after a check of its token.
+// streamTarget checks the request's token, and returns the agent whose log was requested. forwarded
+// reports whether one server passed the request on to another.
 //
-// An agent in client mode ignores server_id and streams its own log. passedOn reports whether one server forwarded the
-// request to another.
+// A client agent ignores server_id and streams its own log.
 func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *machine, forwarded bool, err error) {
 	q, queryErr := a.parse(r)
 	writeResponseError(w, queryErr)

@@ -9,41 +9,46 @@ import (
 
 // Event is an event for Cluster.Publish to send on Nomad's event stream.
 type Event struct {
-	// Topic is the type of the object, such as "Job". Type is the write that changed it, such as "JobRegistered".
+	// Topic is the type of the object, such as "Job". Type is the write that changed it, such as
+	// "JobRegistered".
 	Topic, Type string
 
-	// Key is the ID or name of the object. FilterKeys are additional keys that select the event, such as the job ID of an allocation.
+	// Key is the ID or name of the object. FilterKeys are additional keys that select the event,
+	// such as the job ID of an allocation.
 	Key        string
 	FilterKeys []string
 
-	// Namespace is the object's namespace, such as "default". An event without one, such as a node event, is sent to the streams of
-	// every namespace.
+	// Namespace is the object's namespace, such as "default". An event without one, such as a node
+	// event, is sent to the streams of every namespace.
 	Namespace string
 
-	// Object is the object after the write. It is encoded with encoding/json, and nil means an empty object.
+	// Object is the object after the write. It is encoded with encoding/json, and nil means an
+	// empty object.
 	Object any
 
-	// Deleted marks a job or a variable as removed. Agents of version 1.11.3 and later include this flag in the event. Agents older
-	// than 1.7.5 do not send the event at all.
+	// Deleted marks a job or a variable as removed. Agents of version 1.11.3 and later include this
+	// flag in the event. Agents older than 1.7.5 do not send the event at all.
 	Deleted bool
 
-	// Index is the Raft index of the write, or 0 for the next index. It may repeat the index of the previous write, as Nomad does when
-	// a stopped job is registered again.
+	// Index is the Raft index of the write, or 0 for the next index. It may repeat the index of the
+	// previous write, as Nomad does when a stopped job is registered again.
 	Index uint64
 
-	// Region is the region whose servers send the event. If it is empty, the region of the cluster's first agent is used.
+	// Region is the region whose servers send the event. If it is empty, the region of the
+	// cluster's first agent is used.
 	Region string
 }
 
-// Publish sends events to the event streams as a single write, and returns the index of that write. It does not affect what list
-// endpoints return; use Agent.Inject for that.
+// Publish sends events to the event streams as a single write, and returns the index of that write.
+// It does not affect what list endpoints return; use Agent.Inject for that.
 //
-// Like real servers, the servers keep the events of the last 101 writes, and close a stream that falls further behind. That can happen
-// to any stream if a test publishes more writes than that without a pause. A server without a leader receives the events once it has a
-// leader again.
+// Like real servers, the servers keep the events of the last 101 writes, and close a stream that
+// falls further behind. That can happen to any stream if a test publishes more writes than that
+// without a pause. A server without a leader receives the events once it has a leader again.
 //
-// Publish panics if there are no events, if an event has no Topic, if its namespace or region does not exist in the cluster, if its
-// Object cannot be encoded, if its Index is below the last index, or if the events differ in Index or Region.
+// Publish panics if there are no events, if an event has no Topic, if its namespace or region does
+// not exist in the cluster, if its Object cannot be encoded, if its Index is below the last index,
+// or if the events differ in Index or Region.
 func (c *Cluster) Publish(events ...Event) uint64 {
 	panicUnless(len(events) > 0, "Publish: want at least one event")
 	first := events[0]
@@ -86,8 +91,8 @@ func (e Event) stored() storedEvent {
 	}
 }
 
-// AddNamespace creates a namespace in all regions. With version 1.9.6 and later, an event stream for all namespaces that is already
-// open does not include the new one.
+// AddNamespace creates a namespace in all regions. With version 1.9.6 and later, an event stream
+// for all namespaces that is already open does not include the new one.
 //
 // It panics if the namespace already exists, or if Nomad would reject the name.
 func (c *Cluster) AddNamespace(name string) {
@@ -101,8 +106,8 @@ func (c *Cluster) AddNamespace(name string) {
 
 var namespaceForm = regexp.MustCompile(`^[a-zA-Z0-9-]{1,128}$`)
 
-// DropEvents closes all event streams and makes the servers forget their events, as restoring a snapshot does. It is the simplest way
-// to cause a watch.Gap.
+// DropEvents closes all event streams and makes the servers forget their events, as restoring a
+// snapshot does. It is the simplest way to cause a watch.Gap.
 func (c *Cluster) DropEvents() {
 	mu.Lock()
 	defer mu.Unlock()
