@@ -17,7 +17,7 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// control lets a test change a cluster over HTTP.
+// A control serves the HTTP API through which tests manipulate the cluster.
 type control struct {
 	cluster *nomadtest.Cluster
 	region  string
@@ -34,7 +34,7 @@ type injection struct {
 	removed bool
 }
 
-// maxBody is how long the body of a request may be.
+// maxBody is the maximum size of a request body, in bytes.
 const maxBody = 1 << 20
 
 func newControl(cluster *nomadtest.Cluster, region string) http.Handler {
@@ -72,7 +72,7 @@ func newControl(cluster *nomadtest.Cluster, region string) http.Handler {
 	return mux
 }
 
-// done is the response to a request that has nothing to say.
+// done is the response to a successful request that has no result.
 var done = map[string]bool{"ok": true}
 
 func (c *control) agents(*http.Request) (any, error) {
@@ -145,7 +145,7 @@ func (c *control) heal(*http.Request) (any, error) {
 	return done, nil
 }
 
-// fault is the description of a fault.
+// A fault is the JSON description of a fault to inject.
 type fault struct {
 	Fault    string   `json:"fault"`
 	Status   int      `json:"status,omitempty"`
@@ -237,10 +237,10 @@ func (c *control) remove(r *http.Request) (any, error) {
 	return map[string]int{"hits": i.Hits()}, nil
 }
 
-// byteOrderMark is what some programs on Windows write before a text.
+// byteOrderMark is the prefix that some Windows programs add to UTF-8 text.
 const byteOrderMark = "\ufeff"
 
-// decode reads the JSON object of a request.
+// decode decodes the request body, which must be a single JSON object, into out.
 func decode(r *http.Request, out any) error {
 	body := bufio.NewReader(r.Body)
 	if begin, _ := body.Peek(len(byteOrderMark)); string(begin) == byteOrderMark {
@@ -266,7 +266,7 @@ func decode(r *http.Request, out any) error {
 	return nil
 }
 
-// duration is a time such as "1.5s" in JSON.
+// A duration is a time.Duration that is encoded in JSON as a string, such as "1.5s".
 type duration time.Duration
 
 func (d *duration) UnmarshalText(text []byte) error {

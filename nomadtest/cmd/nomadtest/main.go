@@ -1,12 +1,15 @@
-// Nomadtest runs an in-memory cluster of Nomad agents, for tests in other languages and for the nomad command.
+// Nomadtest runs an in-memory cluster of Nomad agents, for tests in other languages and for the
+// nomad command.
 //
 //	usage: nomadtest [flags]
 //
-// It prints the agents' addresses as one line of JSON, and runs until it is interrupted. If the process that started it reads that line
-// through a pipe, it also exits when that process does, except on Windows. The line includes a control address, through which tests can
-// stop and start agents, partition them and inject faults. See docs/testing.md.
+// It prints the agents' addresses as one line of JSON, and runs until it is interrupted. If the
+// process that started it reads that line through a pipe, it also exits when that process does,
+// except on Windows. The line includes a control address, through which tests can stop and start
+// agents, partition them and inject faults. See docs/testing.md.
 //
-// The exit code is 2 if the arguments are invalid or the cluster could not be started, and 0 otherwise.
+// The exit code is 2 if the arguments are invalid, the cluster could not be started or the output
+// could not be written. Otherwise it is 0.
 package main
 
 import (
@@ -37,8 +40,9 @@ func main() {
 	os.Exit(code)
 }
 
-// endWithReader calls stop when the parent process has ended, if it was the one that read the output. So a test that is
-// killed leaves no cluster behind, and what a script starts in the background runs on.
+// stopWithParent calls stop when the parent process exits, but only if the parent was the reader of
+// output. This way a test that is killed leaves no cluster behind, while a cluster that a script
+// starts in the background keeps running.
 func stopWithParent(parent int, output *os.File, stop func()) {
 	const interval = 200 * time.Millisecond
 	info, err := output.Stat()
@@ -48,14 +52,17 @@ func stopWithParent(parent int, output *os.File, stop func()) {
 	for os.Getppid() == parent {
 		time.Sleep(interval)
 	}
-	time.Sleep(interval) // what a process had open is closed a moment after its end
+	// Wait a little longer, because the parent's files may be closed shortly after it has exited.
+	time.Sleep(interval)
 	signal.Ignore(syscall.SIGPIPE)
-	if _, err := output.WriteString("\n"); err != nil { // nobody reads it
+	if _, err := output.WriteString("\n"); err != nil {
+		// The write failed, so no process is reading the output any more.
 		stop()
 	}
 }
 
-// maxAgents is how many agents a cluster has at most. More take long to start, and a file descriptor each.
+// maxAgents limits the size of a cluster. A larger one would be slow to start, and could run out of
+// file descriptors.
 const maxAgents = 2000
 
 // setup holds the values of the flags.
@@ -139,7 +146,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	}
 }
 
-// try calls f and returns a panic of package nomadtest, such as for an invalid version, as an error.
+// try calls f. If package nomadtest panics, for example because of an invalid version, try returns
+// the panic as an error.
 func try(f func()) (err error) {
 	defer func() {
 		if problem := recover(); problem != nil {
@@ -176,7 +184,7 @@ func (s setup) options() []nomadtest.Option {
 	return options
 }
 
-// description is the output of the program.
+// A description is the line of JSON that the program prints at startup.
 type description struct {
 	Control     string            `json:"control"`
 	Agents      []agent           `json:"agents"`
@@ -185,8 +193,9 @@ type description struct {
 	Environment map[string]string `json:"environment"`
 }
 
-// variables are those that clients of Nomad read. Those that a client of the cluster does not need are printed as empty, so
-// that the values of the user's shell, for another cluster, do not disturb.
+// clientVariables lists the environment variables that Nomad clients read. Those that the cluster
+// does not need are printed with empty values, to override any settings for another cluster in the
+// user's shell.
 var clientVariables = []string{
 	"NOMAD_ADDR", "NOMAD_CACERT", "NOMAD_CAPATH", "NOMAD_CLIENT_CERT", "NOMAD_CLIENT_KEY", "NOMAD_HTTP_AUTH", "NOMAD_NAMESPACE",
 	"NOMAD_REGION", "NOMAD_SKIP_VERIFY", "NOMAD_TLS_SERVER_NAME", "NOMAD_TOKEN", "NOMAD_UNIX_ADDR",
@@ -195,8 +204,8 @@ var clientVariables = []string{
 type agent struct {
 	Name     string `json:"name"`
 	URL      string `json:"url"`
-	RPC      string `json:"rpc,omitempty"`  // of a server
-	Serf     string `json:"serf,omitempty"` // of a server
+	RPC      string `json:"rpc,omitempty"`  // set only for servers
+	Serf     string `json:"serf,omitempty"` // set only for servers
 	ServerID string `json:"server_id,omitempty"`
 	NodeID   string `json:"node_id,omitempty"`
 }

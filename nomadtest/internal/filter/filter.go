@@ -1,4 +1,4 @@
-// Package filter has the filter language of Nomad's lists.
+// Package filter implements the filter expressions that Nomad's list endpoints accept.
 package filter
 
 import (
@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// Parse returns the condition that the filter of a request is.
+// Parse parses a filter expression. An empty expression matches every item.
 func Parse(filter string) (Condition, error) {
 	if filter == "" {
 		return func(object) (bool, error) { return true, nil }, nil
@@ -28,7 +28,8 @@ func Parse(filter string) (Condition, error) {
 		if err != nil {
 			return false, err
 		}
-		var fields object // as they are in JSON
+		// Decode the item again, so that the conditions see only JSON types.
+		var fields object
 		if err := json.Unmarshal(encoded, &fields); err != nil {
 			return false, err
 		}
@@ -36,14 +37,15 @@ func Parse(filter string) (Condition, error) {
 	}, nil
 }
 
-// filterParser parses expressions such as
+// A filterParser parses expressions such as
 //
 //	Status == "ready" and not (Meta.rack is empty or NodeClass matches "^gpu")
 //
-// It does not know any and all, which look into lists, nor selectors such as "/Meta/rack".
+// It does not support the operators "any" and "all", or JSON Pointer selectors such as
+// "/Meta/rack".
 type filterParser struct {
 	tokens []string
-	failed bool // there was a syntax error
+	failed bool // whether a syntax error has been found
 }
 
 const filterString = "\"[^\"]*\"|`[^`]*`"
@@ -53,13 +55,14 @@ var (
 	filterName  = regexp.MustCompile(filterString + `|[\w/]+`)
 )
 
-// object is an object of JSON.
+// An object is a JSON object.
 type object = map[string]any
 
-// Condition reports whether an item meets a part of the expression.
+// A Condition reports whether an item satisfies an expression or a part of one.
 type Condition func(item object) (bool, error)
 
-// next returns the next token, and accept skips it if it is this one.
+// next consumes and returns the next token. It returns the empty string after a syntax error, and
+// reaching the end of the input counts as one.
 func (p *filterParser) next() (token string) {
 	if p.failed = p.failed || len(p.tokens) == 0; !p.failed {
 		token = p.tokens[0]
@@ -68,15 +71,16 @@ func (p *filterParser) next() (token string) {
 	return token
 }
 
+// accept consumes the next token if it equals token, and reports whether it did.
 func (p *filterParser) accept(token string) bool {
 	return len(p.tokens) > 0 && p.tokens[0] == token && p.next() == token
 }
 
 func (p *filterParser) or() Condition  { return p.sequence("or", p.and) }
-func (p *filterParser) and() Condition { return p.sequence("and", p.operand) }
+func (p *filterParser) and() Condition { return p.sequence("and", p.term) }
 
-// joined parses conditions with a word between them. An item is not asked for more of them than it takes to know the
-// result.
+// sequence parses one or more conditions that are separated by word, which is "and" or "or". The
+// resulting Condition stops evaluating them as soon as its result is known.
 func (p *filterParser) sequence(word string, part func() Condition) Condition {
 	first := part()
 	if !p.accept(word) {
@@ -91,10 +95,10 @@ func (p *filterParser) sequence(word string, part func() Condition) Condition {
 	}
 }
 
-func (p *filterParser) operand() Condition {
+func (p *filterParser) term() Condition {
 	switch {
 	case p.accept("not"):
-		return not(p.operand())
+		return not(p.term())
 	case p.accept("("):
 		inner := p.or()
 		p.failed = !p.accept(")") || p.failed
@@ -160,7 +164,8 @@ func (p *filterParser) comparison() Condition {
 
 func unquoted(text string) string { return strings.Trim(text, "\"`") }
 
-// lookUp returns the value of a field, such as Meta.rack. What a map lacks is nil.
+// lookUp returns the value at path, such as Meta.rack. If only the last key of a nested path is
+// missing, the value is nil. Any other missing key is an error.
 func lookUp(item object, path []string) (any, error) {
 	var value any = item
 	for i, name := range path {
