@@ -14,30 +14,37 @@ import (
 
 // Agent is a simulated Nomad agent in a Cluster.
 type Agent struct {
-	machine // what the agent is and responds
+	machine // the simulated state and the request handlers
 	faults
 	record
 	clients *clients
 
-	// nodeWith returns the node that has a file or log of an allocation, to which servers pass such requests on; or nil.
+	// nodeWith returns the client agent to which a server forwards a request for an allocation's
+	// files or logs. It returns nil if the request is not forwarded.
 	nodeWith func(path string) *Agent
 
 	tlsConfig                atomic.Pointer[tls.Config]
 	limit                    atomic.Pointer[connLimit]
 	socketFolder, socketPath string
 
-	lifecycle sync.Mutex     // held while the agent is started or stopped, before mu
-	listening []boundServer  // on the port, and on the unix socket if there is one; empty before the first start
-	portClaim net.PacketConn // see claimPort; nil on a network in memory
+	// lifecycle is held while the agent is being started or stopped. It must be locked before mu.
+	lifecycle sync.Mutex
+
+	// listening holds the server on the TCP port and, if there is one, the server on the Unix
+	// socket. It is empty until the agent is first started.
+	listening []boundServer
+
+	// portClaim reserves the HTTP port; see claimPort. It is nil on an in-memory network.
+	portClaim net.PacketConn
 }
 
-// boundServer is an HTTP server with its listener.
+// A boundServer is an HTTP server together with its listener.
 type boundServer struct {
 	server   *http.Server
 	listener net.Listener
 }
 
-// Format prints the agent's name and address, for every verb.
+// Format prints the agent's name and address, regardless of the verb.
 func (a *Agent) Format(f fmt.State, _ rune) {
 	fmt.Fprintf(f, "nomadtest.Agent(%s, %s)", a.name, a.URL())
 }
@@ -59,7 +66,8 @@ func newAgent(name string, s spec, clients *clients, memory bool) *Agent {
 	return a
 }
 
-// renewCertificate issues a certificate for the agent. An agent in both modes has the certificate of a server.
+// renewCertificate issues a new certificate for the agent if it uses TLS. An agent that is both
+// server and client gets a server certificate.
 func (a *Agent) renewCertificate() {
 	if !a.tls {
 		return
@@ -71,8 +79,8 @@ func (a *Agent) renewCertificate() {
 	a.clients.authority().configure(role+"."+a.region+".nomad", a.mutualTLS, a.tlsConfig.Store)
 }
 
-// SocketPath returns the path of the agent's Unix socket, for use in nomad.WithAddress("unix://" + path). It is empty unless the agent
-// has the Socket option.
+// SocketPath returns the path of the agent's Unix socket, for use in nomad.WithAddress("unix://" +
+// path). It is empty unless the agent has the Socket option.
 func (a *Agent) SocketPath() string { return a.socketPath }
 
 // Running reports whether the agent is running. It is false after Stop or Leave.
@@ -87,13 +95,15 @@ func (a *Agent) Client(opts ...nomad.Option) *nomad.Client {
 	return a.clients.create(&a.identity, opts)
 }
 
-// ServerID returns a server's ID, which is also the "id" tag of its member. It is empty if the agent is not a server.
+// ServerID returns a server's ID, which is also the "id" tag of its member. It is empty if the
+// agent is not a server.
 func (a *Agent) ServerID() string { return a.id }
 
 // NodeID returns a client agent's node ID. It is empty if the agent is not a client.
 func (a *Agent) NodeID() string { return a.node }
 
-// SetTag sets a member tag of a server, such as "build". An empty value removes the tag. It has no effect on a client agent.
+// SetTag sets a member tag of a server, such as "build". An empty value removes the tag. It has no
+// effect on a client agent.
 func (a *Agent) SetTag(name, value string) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -115,10 +125,11 @@ func (a *Agent) TakeLead() bool {
 	return a.server && a.running && a.pool.transferLeadership(&a.machine)
 }
 
-// ServeHTTP handles a request to the agent. The agent's listener calls it, and tests can call it directly to bypass the network.
+// ServeHTTP handles a request to the agent. The agent's listener calls it, and tests can call it
+// directly to bypass the network.
 //
-// Where a real agent would break the connection, ServeHTTP panics with http.ErrAbortHandler. That happens when the agent is stopped,
-// and with some faults.
+// Where a real agent would break the connection, ServeHTTP panics with http.ErrAbortHandler. That
+// happens when the agent is stopped, and with some faults.
 func (a *Agent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.serveWith(w, r, func(w http.ResponseWriter, r *http.Request) {
 		w, finish := compressed(w, r)
@@ -127,7 +138,8 @@ func (a *Agent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// serveSocket responds to requests on the unix socket. They need a token, and responses are never compressed.
+// serveSocket handles a request on the Unix socket. Such requests require a token, and their
+// responses are never compressed.
 func (a *Agent) serveSocket(w http.ResponseWriter, r *http.Request) {
 	a.serveWith(w, r, func(w http.ResponseWriter, r *http.Request) {
 		if a.authenticate(w, r) {
@@ -144,13 +156,14 @@ func (a *Agent) respond(w http.ResponseWriter, r *http.Request) {
 	a.serveEndpoint(w, r)
 }
 
-// serveWith records and logs a request, and takes it through the faults to its handler.
+// serveWith records and logs a request, applies the injected faults, and then calls handler.
 func (a *Agent) serveWith(w http.ResponseWriter, r *http.Request, handler http.HandlerFunc) {
 	r, end := a.beginRequest(r)
 	defer end()
 	recorder := a.recordRequest(w, r)
 	defer a.logRequest(r, time.Now())
-	complete := false // it stays false when the handler panics to break the connection
+	// complete stays false if the handler panics to break the connection.
+	complete := false
 	defer func() { recorder.end(complete) }()
 	a.apply(recorder, r, handler)
 	complete = true

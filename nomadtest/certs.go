@@ -18,16 +18,16 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// authority issues the certificates of a cluster. They are valid for ten years, because tests in a bubble of
-// testing/synctest can last that long.
+// An authority is the CA that issues a cluster's certificates. They are valid for ten years,
+// because tests with simulated time can span years.
 type authority struct {
 	mu     sync.Mutex
 	cert   *x509.Certificate
 	key    *ecdsa.PrivateKey
 	serial int64
 
-	client nomad.TLS // for Cluster.Client, in PEM
-	folder string    // of TLSFiles, once it was called
+	client nomad.TLS // PEM-encoded settings for Cluster.Client
+	folder string    // directory for TLSFiles; empty until first needed
 }
 
 func newAuthority() *authority {
@@ -36,7 +36,7 @@ func newAuthority() *authority {
 	return a
 }
 
-// renew replaces the key and the certificate of the authority, and the client certificate.
+// renew replaces the CA's key and certificate, and issues a new client certificate.
 func (a *authority) renew() {
 	a.key = newKey()
 	template := a.template("nomadtest authority")
@@ -65,7 +65,7 @@ func (a *authority) template(name string) *x509.Certificate {
 	}
 }
 
-// issue makes a certificate and its key, both in PEM.
+// issue returns a new certificate for name and its private key, both PEM-encoded.
 func (a *authority) issue(name string, use x509.ExtKeyUsage) (cert, key []byte) {
 	template := a.template(name)
 	template.ExtKeyUsage = []x509.ExtKeyUsage{use}
@@ -77,7 +77,8 @@ func (a *authority) issue(name string, use x509.ExtKeyUsage) (cert, key []byte) 
 	return encode("CERTIFICATE", der), encode("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(private)))
 }
 
-// configure issues a certificate for a listener, and passes its TLS configuration to use. A rotation waits until use returns.
+// configure issues a server certificate, and calls use with a TLS configuration that contains it.
+// The CA cannot be rotated until use returns.
 func (a *authority) configure(name string, mutual bool, use func(*tls.Config)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -91,7 +92,8 @@ func (a *authority) configure(name string, mutual bool, use func(*tls.Config)) {
 	use(config)
 }
 
-// files returns the TLS settings of clients as files. It creates them when it is called first.
+// files returns the paths of the files that hold a client's TLS settings. The first call creates
+// the files.
 func (a *authority) files() nomad.TLS {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -106,7 +108,7 @@ func (a *authority) files() nomad.TLS {
 	}
 }
 
-// write writes the files of clients into the folder.
+// write writes the CA certificate, the client certificate and its key to a.folder.
 func (a *authority) write() {
 	for name, content := range map[string][]byte{"ca.pem": a.client.CAPEM, "client.pem": a.client.CertPEM, "client-key.pem": []byte(a.client.KeyPEM.Reveal())} {
 		err := os.WriteFile(filepath.Join(a.folder, name), content, 0o600)
@@ -114,7 +116,7 @@ func (a *authority) write() {
 	}
 }
 
-// rotate renews the authority, the client certificate and the files, if there are any.
+// rotate replaces the CA and the client certificate, and rewrites the files if they exist.
 func (a *authority) rotate() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -124,7 +126,7 @@ func (a *authority) rotate() {
 	}
 }
 
-// clientTLS returns the TLS settings of clients.
+// clientTLS returns the PEM-encoded TLS settings for a client.
 func (a *authority) clientTLS() nomad.TLS {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// must returns a value, and panics if there is an error. It is for calls that fail only for a lack of memory or disk space.
+// must returns value, or panics if err is not nil. It is for errors from which a test could not
+// recover, such as a full disk.
 func must[T any](value T, err error) T {
 	if err != nil {
 		panic("nomadtest: " + err.Error())
@@ -16,7 +17,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// demand panics with a message unless ok is true. It checks what callers of the package pass.
+// panicUnless panics with a formatted message unless ok is true. It is used to validate the
+// arguments of exported functions.
 func panicUnless(ok bool, format string, args ...any) {
 	if !ok {
 		panic(fmt.Sprintf("nomadtest: "+format, args...))
@@ -25,10 +27,10 @@ func panicUnless(ok bool, format string, args ...any) {
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
 
-// object is an object of JSON.
+// An object is a JSON object.
 type object = map[string]any
 
-// idOf returns an ID that is the same in every run.
+// idOf derives a UUID from parts, so that IDs are the same in every run.
 func idOf(parts ...string) string {
 	sum := sha256.Sum256([]byte(strings.Join(parts, "\x00")))
 	return fmt.Sprintf("%x-%x-%x-%x-%x", sum[0:4], sum[4:6], sum[6:8], sum[8:10], sum[10:16])

@@ -6,12 +6,13 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// clients are the clients of a cluster's agents, with the authority that makes their certificates once one is needed.
+// clients tracks the API clients that a cluster has created, so that it can close them. It also
+// holds the cluster's CA, which is created on first use.
 type clients struct {
 	authority func() *authority
 
 	mu      sync.Mutex
-	issued  *authority // once authority was called
+	issued  *authority // nil until authority has been called
 	created []*nomad.Client
 	closed  bool
 }
@@ -28,7 +29,7 @@ func newClients() *clients {
 	return c
 }
 
-// of returns a new client of an agent.
+// create returns a new API client for agent.
 func (c *clients) create(agent *identity, opts []nomad.Option) *nomad.Client {
 	c.mustBeOpen()
 	var ca *authority
@@ -42,7 +43,8 @@ func (c *clients) create(agent *identity, opts []nomad.Option) *nomad.Client {
 	return client
 }
 
-// mustBeOpen panics after close, because close could no longer release new resources.
+// mustBeOpen panics if close has been called, because nothing would release a resource that is
+// created after that.
 func (c *clients) mustBeOpen() { panicUnless(!c.isClosed(), "the cluster is closed") }
 
 func (c *clients) isClosed() bool {
@@ -51,7 +53,8 @@ func (c *clients) isClosed() bool {
 	return c.closed
 }
 
-// close refuses further clients, and returns a function that closes those that there are.
+// close prevents the creation of more clients. It returns a function that closes the existing
+// clients and removes the CA's files.
 func (c *clients) close() (finish func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,33 +12,36 @@ import (
 
 // Cluster is a set of agents that were started together.
 //
-// Servers share one gossip pool, except those with the option Unjoined.
+// All servers share one gossip pool, except those with the Unjoined option.
 type Cluster struct {
 	common  []AgentOption
-	memory  bool // in-memory network
+	memory  bool // whether the cluster uses InMemoryNetwork
 	clients *clients
-	tokens  sync.Map // see machine.tokenChanges
+	tokens  sync.Map // shared by all agents as machine.tokenChanges
 	events  *eventLog
 
-	// mu guards the fields below.
+	// The package-level mu guards the fields below.
 	agents   []*Agent
-	counts   map[string]int // generated names, by kind
-	complete bool           // NewCluster has added all agents
+	counts   map[string]int // number of names generated for each kind of agent
+	complete bool           // whether NewCluster has added all of its agents
 }
 
-// Format prints the number of agents, for every verb.
+// Format prints the number of agents, regardless of the verb.
 func (c *Cluster) Format(f fmt.State, _ rune) {
 	fmt.Fprintf(f, "nomadtest.Cluster(%d agents)", len(c.Agents()))
 }
 
-// NewCluster starts a cluster. Without Servers, ClientAgents or Both it has one server.
+// NewCluster starts a cluster. Unless the options include Servers, ClientAgents or Both, the
+// cluster has a single server.
 //
-// It panics for invalid options. Call Close when the cluster is no longer needed; New does so when the test ends.
+// NewCluster panics if an option is invalid. Call Close when the cluster is no longer needed. In
+// tests, use New, which closes the cluster automatically.
 func NewCluster(opts ...Option) *Cluster {
 	s := newSetup(opts)
 	c := &Cluster{common: s.common, memory: s.memory, clients: newClients(), events: newEventLog(), counts: map[string]int{}}
 	defer func() {
-		if !c.complete { // panicked
+		if !c.complete {
+			// NewCluster is panicking, so stop the agents that it has already started.
 			c.Close()
 		}
 	}()
@@ -52,7 +55,8 @@ func NewCluster(opts ...Option) *Cluster {
 	return c
 }
 
-// joinServers joins the servers of NewCluster in one step, which is faster than one after the other.
+// joinServers adds all initial servers to their pools before it updates Raft, which is faster than
+// adding them one at a time. It also gives the client agents their first servers.
 func (c *Cluster) joinServers() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -82,21 +86,24 @@ func (c *Cluster) nextName(kind string) string {
 	return fmt.Sprintf("%s-%d", kind, c.counts[kind])
 }
 
-// AddServer starts another server with the options of NewCluster.
+// AddServer starts another server. The options that were passed to NewCluster apply to it too.
 //
-// A leader adds it to Raft. The first server of a cluster without servers needs Expect(1) to become the leader.
+// The leader adds the new server to Raft. If the cluster has no servers yet, pass Expect(1) so that
+// the new server becomes the leader.
 func (c *Cluster) AddServer(name string, opts ...AgentOption) *Agent {
 	return c.addOne(name, spec{server: true}, opts)
 }
 
-// AddClientAgent starts another agent in client mode with the options of NewCluster.
+// AddClientAgent starts another client agent. The options that were passed to NewCluster apply to
+// it too.
 func (c *Cluster) AddClientAgent(name string, opts ...AgentOption) *Agent {
 	return c.addOne(name, spec{client: true}, opts)
 }
 
-// AddClient is AddClientAgent.
+// AddClient is the same as AddClientAgent.
 //
-// Deprecated: Use AddClientAgent. Cluster.Client returns an API client, which this method does not make.
+// Deprecated: Use AddClientAgent. This name is easily confused with Cluster.Client, which returns
+// an API client.
 func (c *Cluster) AddClient(name string, opts ...AgentOption) *Agent {
 	return c.AddClientAgent(name, opts...)
 }
@@ -145,7 +152,8 @@ func (c *Cluster) add(name string, s spec) *Agent {
 	return a
 }
 
-// setFirstServers sets the servers that a client knows at first: the ones of KnownServers, or the servers of its region.
+// setFirstServers sets a client agent's initial list of servers. The list comes from the
+// KnownServers option, and defaults to the running servers of the agent's region.
 func (c *Cluster) setFirstServers(a *Agent) {
 	a.servers = a.knownServers
 	for _, other := range c.agents {
@@ -156,8 +164,9 @@ func (c *Cluster) setFirstServers(a *Agent) {
 	a.configured = a.servers
 }
 
-// nodeWith returns the first node of a server's region that has a Fault for the path of a file or log of an allocation. Agents run
-// no allocations, so tests inject what a node responds.
+// nodeWith returns the client agent to which server forwards a request for an allocation's files or
+// logs, or nil if there is none. Simulated agents run no allocations, so tests inject such
+// responses. The result is the first running client agent in the region that has a fault for path.
 func (c *Cluster) nodeWith(server *Agent, path string) *Agent {
 	if !server.server || !strings.HasPrefix(path, "/v1/client/fs/") {
 		return nil
@@ -172,7 +181,7 @@ func (c *Cluster) nodeWith(server *Agent, path string) *Agent {
 	return nil
 }
 
-// anyServer returns a server that a new server can join, or nil.
+// anyServer returns a server that newcomer can join, or nil if there is none.
 func (c *Cluster) anyServer(newcomer *Agent) *Agent {
 	for _, a := range c.agents {
 		if a.server && !a.unjoined && a.pool != nil && !a.pool.expelled && a.reaches(&newcomer.machine) && a.pool.keyring.shares(newcomer.pool.keyring) {
@@ -182,8 +191,9 @@ func (c *Cluster) anyServer(newcomer *Agent) *Agent {
 	return nil
 }
 
-// Agent returns the agent with a name, such as server-1, or with the name that members have, such as server-1.global. It
-// panics if there is none. All methods that take the name of an agent accept both.
+// Agent returns the agent with the given name, and panics if there is none. The name may include
+// the region, as in server-1.global, or omit it, as in server-1. All methods that take an agent's
+// name accept both forms.
 func (c *Cluster) Agent(name string) *Agent {
 	mu.Lock()
 	defer mu.Unlock()
@@ -218,10 +228,10 @@ func (c *Cluster) Agents() []*Agent {
 	return slices.Clone(c.agents)
 }
 
-// Leader returns the leader of a region, by default of the region global.
+// Leader returns the leader of a region. The default region is global.
 //
-// It returns nil if the region has no leader. It also returns nil if servers of another Cluster have joined the pool
-// and one of them is the leader. It panics for more than one region.
+// It returns nil if the region has no leader, or if the leader is a server of another Cluster that
+// has joined the gossip pool. It panics if more than one region is given.
 func (c *Cluster) Leader(region ...string) *Agent {
 	panicUnless(len(region) <= 1, "Leader(%q): want one region", region)
 	name := "global"
@@ -240,20 +250,21 @@ func (c *Cluster) Leader(region ...string) *Agent {
 
 // URL returns the HTTP address of the named agent, such as http://127.0.0.1:40123.
 //
-// All agents have the same IP address, so a survey of their servers needs to be told where each listens:
+// All agents have the same IP address, so package survey has to be told the address of each server:
 //
 //	survey.Run(ctx, client, survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) }))
 func (c *Cluster) URL(name string) string { return c.Agent(name).URL() }
 
-// Client returns a new client of the named agent.
+// Client returns a new API client for the named agent.
 //
-// The client has the cluster's certificates if the agent serves https, and ManagementToken if the agent has ACLs. opts
-// override these. Cluster.Close closes the client.
+// The client uses the cluster's certificates if the agent serves HTTPS, and ManagementToken if the
+// agent has ACLs enabled. Options in opts take precedence. Cluster.Close closes the client.
 func (c *Cluster) Client(name string, opts ...nomad.Option) *nomad.Client {
 	return c.Agent(name).Client(opts...)
 }
 
-// AddToken adds a token to all agents with ACLs, and returns its secret. The rights are the same as for the option Token.
+// AddToken adds a token to all agents that have ACLs enabled, and returns its secret. It accepts
+// the same rights as the Token option.
 //
 // It panics if a right is unknown, or if no agent has ACLs.
 func (c *Cluster) AddToken(rights ...string) (secret string) {
@@ -264,15 +275,16 @@ func (c *Cluster) AddToken(rights ...string) (secret string) {
 	return secret
 }
 
-// RevokeToken removes a token from all agents. Requests with it get the response to UnknownToken.
+// RevokeToken removes a token from all agents. They then treat it like UnknownToken.
 //
-// It panics if no agent with ACLs has the token, and for the anonymous token, which Nomad always has.
+// It panics if no agent with ACLs knows the token. It also panics if secret is empty, because the
+// anonymous token cannot be removed.
 func (c *Cluster) RevokeToken(secret string) { c.changeToken("RevokeToken", secret, nil) }
 
-// ExpireToken lets a token expire on all agents. Requests with it get the response to ExpiredToken. An event stream that is open ends
-// when it has its next event.
+// ExpireToken makes a token expire on all agents. They then treat it like ExpiredToken. An open
+// event stream that uses the token ends when its next event is due to be sent.
 //
-// It panics for the same tokens as RevokeToken.
+// It panics in the same cases as RevokeToken.
 func (c *Cluster) ExpireToken(secret string) { c.changeToken("ExpireToken", secret, expired) }
 
 func (c *Cluster) changeToken(caller, secret string, change any) {
@@ -285,20 +297,23 @@ func (c *Cluster) changeToken(caller, secret string, change any) {
 	c.tokens.Store(secret, change)
 }
 
-// TLS returns the TLS settings for clients of the cluster's agents, for nomad.WithTLS: the authority, a client
-// certificate and its key.
+// TLS returns the settings that a client needs to connect to the cluster's agents: the CA
+// certificate, a client certificate and its key. Pass them to nomad.WithTLS.
 func (c *Cluster) TLS() nomad.TLS { return c.clients.authority().clientTLS() }
 
-// TLSFiles returns the settings of TLS as files in a temporary folder, for other programs. Close removes the files.
+// TLSFiles is like TLS, but returns the paths of files in a temporary directory, so that other
+// programs can use them. Close removes the files.
 func (c *Cluster) TLSFiles() nomad.TLS {
 	c.clients.mustBeOpen()
 	return c.clients.authority().files()
 }
 
-// RotateTLS replaces the cluster's authority, the agents' certificates and the content of the files of TLSFiles.
+// RotateTLS replaces the cluster's CA and the agents' certificates, and rewrites the files that
+// TLSFiles returns.
 //
-// Open connections stay open; new connections use the new certificates. Clients that Client returned before still trust
-// only the old authority. Clients that use the files follow the rotation.
+// Open connections stay open, and new connections use the new certificates. Clients that were
+// created earlier with Cluster.Client still trust only the old CA. Clients that read the files pick
+// up the new certificates.
 func (c *Cluster) RotateTLS() {
 	c.clients.mustBeOpen()
 	c.clients.authority().rotate()
@@ -307,7 +322,8 @@ func (c *Cluster) RotateTLS() {
 	}
 }
 
-// Close stops all agents and closes all clients that Client returned. Calling it again has no effect.
+// Close stops all agents and closes all clients that Client returned. Calling it again has no
+// effect.
 func (c *Cluster) Close() {
 	mu.Lock()
 	agents := c.agents
@@ -331,7 +347,8 @@ func (c *Cluster) Close() {
 	}
 }
 
-// failInOtherPools marks this cluster's servers as failed in the pools that they share with other clusters.
+// failInOtherPools marks this cluster's servers as failed in the pools that they share with other
+// clusters.
 func (c *Cluster) failInOtherPools() {
 	shared := map[*pool]bool{}
 	for _, other := range registry {
@@ -346,10 +363,13 @@ func (c *Cluster) failInOtherPools() {
 	}
 }
 
-// Partition separates the named agents from all others. The named agents still reach each other. Servers see those on
-// the other side as failed, and a side with a quorum elects a leader. Agents in client mode lose the servers on the
-// other side. HTTP clients still reach every agent; use Agent.Inject to disturb them. Each further call separates one
-// more group. An agent of an earlier group moves to the new one. Heal joins all groups again.
+// Partition cuts the network between the named agents and all others. The named agents can still
+// reach each other. Servers see the servers on the other side as failed, and a side that has a
+// quorum elects a leader. Client agents lose contact with the servers on the other side. HTTP
+// clients can still reach every agent; use Agent.Inject to disrupt their requests.
+//
+// Each call separates one more group. An agent that was in an earlier group moves to the new one.
+// Heal reconnects all groups.
 func (c *Cluster) Partition(names ...string) {
 	agents := make([]*Agent, len(names))
 	for i, name := range names {
@@ -362,7 +382,7 @@ func (c *Cluster) Partition(names ...string) {
 	parts := map[*pool]*pool{}
 	for _, a := range agents {
 		if a.partition == here {
-			continue // named twice
+			continue // the agent was named twice
 		}
 		a.partition = here
 		if !a.server {
@@ -382,7 +402,8 @@ func (c *Cluster) Partition(names ...string) {
 	}
 }
 
-// Heal ends all partitions: the servers see each other again, in one pool with one leader for each region.
+// Heal ends all partitions. The servers see each other again, and form one gossip pool with one
+// leader per region.
 func (c *Cluster) Heal() {
 	mu.Lock()
 	defer mu.Unlock()

@@ -12,7 +12,8 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// failure is how an agent responds to a call to say that it failed.
+// A failure is an example of an error response, together with a call that turns that response into
+// an error with the given meaning.
 type failure struct {
 	meaning error
 	status  int
@@ -47,14 +48,15 @@ func callReload(ctx context.Context, a *nomad.Agent) error { return a.Reload(ctx
 
 func errorOf(_ any, err error) error { return err }
 
-// Error returns the error that the methods of package nomad return for a response with the given meaning, such as nomad.ErrNoLeader.
-// Use it in fakes of those methods. You can modify the fields of the result.
+// Error returns the error that the methods of package nomad return for a response with the given
+// meaning, such as nomad.ErrNoLeader. Use it in fakes of those methods. You can modify the fields
+// of the result.
 //
-// Given several errors, it returns one that matches all of them. For example, Agent.Health on a server without a leader returns
-// Error(nomad.ErrUnhealthy, nomad.ErrNoLeader).
+// Given several errors, it returns one that matches all of them. For example, Agent.Health on a
+// server without a leader returns Error(nomad.ErrUnhealthy, nomad.ErrNoLeader).
 //
-// It panics if given an error that never results from a response, such as nomad.ErrClosed, or errors that never occur together. A fake
-// can return nomad.ErrClosed directly.
+// It panics if given an error that never results from a response, such as nomad.ErrClosed, or
+// errors that never occur together. A fake can return nomad.ErrClosed directly.
 func Error(meaning error, more ...error) *nomad.APIError {
 	meanings := append([]error{meaning}, more...)
 	var names []string
@@ -70,7 +72,8 @@ func Error(meaning error, more ...error) *nomad.APIError {
 	panic(fmt.Sprintf("nomadtest: Error(%q): want one of %s", meanings, strings.Join(slices.Compact(names), ", ")))
 }
 
-// make has a client call an agent that responds in this way.
+// apiError returns the error that a real Client produces when it receives the response that f
+// describes.
 func (f failure) apiError() *nomad.APIError {
 	client := must(nomad.NewClient(nomad.WithRetries(0), nomad.WithHTTPClient(&http.Client{Transport: f})))
 	err := f.call(context.Background(), client.Agent)

@@ -11,22 +11,23 @@ import (
 	"time"
 )
 
-// Fault handles a request in place of the agent. next calls the next fault that applies or, after the last one, the
-// agent itself. A fault may call it with another request or another writer.
+// A Fault intercepts a request to an agent. It can respond itself, or call next to pass the request
+// on to the next fault that applies and finally to the agent. It may pass a different request or
+// writer to next.
 //
-// A panic in a fault ends the program, as a panic in the test itself does. A panic with http.ErrAbortHandler closes the
-// connection.
+// A panic in a fault crashes the program, just like a panic in the test itself. The exception is a
+// panic with http.ErrAbortHandler, which only closes the connection.
 type Fault func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc)
 
-// Injection is a fault that was injected into an agent.
+// An Injection is a fault that has been injected into an agent.
 type Injection struct {
 	owner     *faults
 	fault     Fault
 	endpoints []string
-	remaining int           // remaining requests, -1 for no limit
-	duration  time.Duration // 0 for no limit
-	until     time.Time     // zero for no limit
-	share     float64       // of the matching requests, 0 to 1
+	remaining int           // number of requests left to affect; -1 means no limit
+	duration  time.Duration // how long the fault lasts; 0 means no limit
+	until     time.Time     // when the fault ends; the zero time means never
+	share     float64       // fraction of the matching requests to affect, up to 1
 	carry     float64       // fraction of a hit carried over from earlier requests
 	hits      int
 }
@@ -34,11 +35,11 @@ type Injection struct {
 // FaultOption limits the requests that a fault applies to.
 type FaultOption func(*Injection)
 
-// On limits a fault to endpoints.
+// On limits a fault to the given endpoints.
 //
-// An endpoint is a path below /v1/agent/, such as "members" or "keyring/list", or a whole path, such as
-// "/v1/status/leader". A path that ends in a slash matches everything below it: "pprof/". On panics for an endpoint
-// below /v1/agent/ that no agent has.
+// An endpoint is either a path relative to /v1/agent/, such as "members" or "keyring/list", or an
+// absolute path, such as "/v1/status/leader". A path that ends in a slash, such as "pprof/",
+// matches everything below it. On panics if a path below /v1/agent/ is not a known endpoint.
 func On(endpoints ...string) FaultOption {
 	for _, endpoint := range endpoints {
 		checkEndpoint(endpoint)
@@ -46,7 +47,8 @@ func On(endpoints ...string) FaultOption {
 	return func(i *Injection) { i.endpoints = append(i.endpoints, endpoints...) }
 }
 
-// checkEndpoint panics for an unknown endpoint below /v1/agent/. It accepts any other whole path.
+// checkEndpoint panics if endpoint is an unknown path below /v1/agent/. It accepts any other
+// absolute path.
 func checkEndpoint(endpoint string) {
 	name := strings.TrimPrefix(endpoint, endpointPrefix)
 	if strings.HasPrefix(name, "/") {
@@ -66,34 +68,35 @@ func Times(n int) FaultOption {
 	return func(i *Injection) { i.remaining = n }
 }
 
-// For ends a fault after d, measured from Inject.
+// For ends a fault once d has passed since the call to Inject.
 func For(d time.Duration) FaultOption {
 	panicUnless(d > 0, "For(%v): want more than 0", d)
 	return func(i *Injection) { i.duration = d }
 }
 
-// Share applies a fault to a share of the requests, evenly spread.
+// Share applies a fault to the given fraction of the requests, spread evenly.
 //
-// With 0.25, the fault applies to every fourth request, beginning with the fourth.
+// For example, Share(0.25) applies the fault to every fourth request, starting with the fourth.
 func Share(share float64) FaultOption {
 	panicUnless(share > 0 && share <= 1, "Share(%v): want more than 0, and at most 1", share)
 	return func(i *Injection) { i.share = share }
 }
 
-// faults are those that were injected into an agent.
+// faults holds the faults that have been injected into an agent.
 type faults struct {
 	mu         sync.Mutex
-	injections []*Injection // copied on write
+	injections []*Injection // replaced on every change, never modified in place
 }
 
-// Inject adds a fault to the agent. Without options the fault applies to every request until it is removed. Inject
-// panics if the fault is nil.
+// Inject adds a fault to the agent. Without options the fault applies to every request until it is
+// removed. Inject panics if the fault is nil.
 //
-// If several faults apply to a request, the first one injected runs first. Delay, Drip, ResetAfter, Truncate and
-// StallAfter pass the request on to the next fault. The others respond themselves, so later faults neither run nor
-// count the request.
+// If several faults apply to a request, the first one injected runs first. Delay, Drip, ResetAfter,
+// Truncate and StallAfter pass the request on to the next fault. The others respond themselves, so
+// later faults neither run nor count the request.
 //
-// The probes that a Client sends by itself meet only faults without Times and Share, and are not counted.
+// The probes that a Client sends on its own behalf are affected only by faults without Times and
+// Share, and Hits does not count them.
 func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
 	panicUnless(f != nil, "Inject: the fault is nil")
 	i := &Injection{owner: all, fault: f, remaining: -1, share: 1}
@@ -110,14 +113,15 @@ func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
 	return i
 }
 
-// Remove removes the fault from the agent. It does not affect requests that are already being handled.
+// Remove removes the fault from the agent. It does not affect requests that are already being
+// handled.
 func (i *Injection) Remove() {
 	i.owner.mu.Lock()
 	defer i.owner.mu.Unlock()
 	i.owner.injections = slices.DeleteFunc(slices.Clone(i.owner.injections), func(other *Injection) bool { return other == i })
 }
 
-// Format prints how many requests the fault was applied to, for every verb.
+// Format prints the number of requests that the fault was applied to, regardless of the verb.
 func (i *Injection) Format(f fmt.State, _ rune) {
 	fmt.Fprintf(f, "nomadtest.Injection(%d hits)", i.Hits())
 }
@@ -129,7 +133,7 @@ func (i *Injection) Hits() int {
 	return i.hits
 }
 
-// isInjectedFor reports whether a fault names the path of a request.
+// isInjectedFor reports whether a fault was injected with an On option that matches path.
 func (all *faults) isInjectedFor(path string) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -143,10 +147,13 @@ func (i *Injection) hit(r *http.Request) bool {
 		return false
 	}
 	if isProbe(r) {
-		return i.remaining < 0 && i.share == 1 // it meets only the faults that all requests meet
+		// Only faults that affect every request apply to a probe, so that probes do not use up the
+		// hits meant for the test's own requests.
+		return i.remaining < 0 && i.share == 1
 	}
 	i.carry += i.share
-	if i.carry < 1-1e-9 { // ten times 0.1 is slightly less than 1
+	// Allow for rounding errors: adding 0.1 ten times gives slightly less than 1.
+	if i.carry < 1-1e-9 {
 		return false
 	}
 	i.carry--
@@ -180,7 +187,8 @@ func (all *faults) applyNext(injections []*Injection, w http.ResponseWriter, r *
 		next(w, r)
 		return
 	}
-	if r, ok := w.(*recorder); ok { // no earlier fault has wrapped the writer
+	if r, ok := w.(*recorder); ok {
+		// If an earlier fault has wrapped the writer, the request is already marked.
 		r.markFault()
 	}
 	injections[at].fault(w, r, func(w http.ResponseWriter, r *http.Request) { all.applyNext(injections[at+1:], w, r, next) })
@@ -195,8 +203,8 @@ func Delay(d time.Duration) Fault {
 	}
 }
 
-// Status responds with a status and a body. The content type is JSON for 200 and plain text otherwise. So an agent can
-// have a test's own data:
+// Status responds with the given status code and body. The content type is JSON for status 200 and
+// plain text otherwise. A test can use it to make an agent return its own data:
 //
 //	jobs := `[{"ID": "web", "Status": "running"}]`
 //	agent.Inject(nomadtest.Status(200, jobs), nomadtest.On("/v1/jobs"))
@@ -213,7 +221,7 @@ func Status(status int, body string) Fault {
 	}
 }
 
-// Redirect responds with 307 and a location.
+// Redirect responds with status 307 and the given location.
 func Redirect(location string) Fault {
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 		w.Header().Set("Location", location)
@@ -256,7 +264,8 @@ func Stall() Fault {
 	return func(_ http.ResponseWriter, r *http.Request, _ http.HandlerFunc) { stall(nil, r) }
 }
 
-// StallAfter sends the headers and n bytes of the body, then nothing until the client gives up or the agent stops.
+// StallAfter sends the headers and n bytes of the body, and then stalls until the client gives up
+// or the agent stops.
 //
 // If the body has no more than n bytes, its last byte is not sent.
 func StallAfter(n int) Fault { return cut("StallAfter", n, stall) }
@@ -294,7 +303,8 @@ func (d *dripper) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// cut passes on the headers and n bytes of the body, and then calls end, which does not return.
+// cut returns a Fault that sends the headers and the first n bytes of the body, and then calls end,
+// which must not return.
 func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault {
 	panicUnless(n >= 0, "%s(%d): want 0 or more", name, n)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
@@ -307,7 +317,8 @@ func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault
 	}
 }
 
-// cutter holds back the last byte written to it, so that a response is never complete.
+// A cutter is a writer that cuts a response short. It always holds back the last byte written to
+// it, so that even a body below the limit stays incomplete.
 type cutter struct {
 	wrappedWriter
 	remaining int
@@ -342,7 +353,7 @@ func (c *cutter) finish() {
 	}
 }
 
-// reset closes the connection of a response with a TCP reset.
+// reset closes the connection behind w with a TCP reset, and aborts the handler.
 func reset(w http.ResponseWriter) {
 	if conn := hijack(w); conn != nil {
 		if t, ok := conn.(*tls.Conn); ok {

@@ -15,13 +15,15 @@ import (
 	"github.com/nomad-go/nomad/internal/memnet"
 )
 
-// Stop stops the agent as if it had crashed: its connections break, and its peers report it as failed.
+// Stop stops the agent as if it had crashed: its connections break, and its peers report it as
+// failed.
 //
-// Once Stop has returned, the agent's address refuses connections. The address stays reserved, so no agent of another cluster takes it,
-// even in another process.
+// Once Stop has returned, the agent's address refuses connections. The address stays reserved, so
+// no agent of another cluster takes it, even in another process.
 func (a *Agent) Stop() { a.end(failed) }
 
-// Leave stops the agent gracefully: its peers report it as left, and the leader removes it from Raft.
+// Leave stops the agent gracefully: its peers report it as left, and the leader removes it from
+// Raft.
 func (a *Agent) Leave() { a.end(left) }
 
 func (a *Agent) end(status string) {
@@ -47,11 +49,11 @@ func (a *Agent) end(status string) {
 	}
 }
 
-// Start restarts an agent after Stop or Leave, with the same address and ID. It does nothing if the agent is running or the cluster is
-// closed.
+// Start restarts an agent after Stop or Leave, with the same address and ID. It does nothing if the
+// agent is running or the cluster is closed.
 //
-// A server rejoins its gossip pool. The exception is a server with the Unjoined option that was stopped with Leave, which starts in a
-// new pool.
+// A server rejoins its gossip pool. The exception is a server with the Unjoined option that was
+// stopped with Leave, which starts in a new pool.
 func (a *Agent) Start() {
 	a.lifecycle.Lock()
 	defer a.lifecycle.Unlock()
@@ -69,7 +71,9 @@ func (a *Agent) Start() {
 		return
 	}
 	a.markRunning()
-	a.startServers() // not earlier, because an agent that is not running breaks the connection of a request
+	// Start serving only after the agent is marked as running, because a stopped agent aborts every
+	// request.
+	a.startServers()
 	if a.server && a.mustRejoin {
 		a.mustRejoin = false
 		a.pool = newPool(a.gossipKey)
@@ -91,7 +95,8 @@ func (a *Agent) listen() {
 	a.startServers()
 }
 
-// openListeners binds the agent's addresses. Connections wait in the backlog until startServers is called.
+// openListeners binds the agent's addresses. Connections wait in the backlog until startServers is
+// called.
 func (a *Agent) openListeners() {
 	listener := a.bind()
 	limit := &connLimit{maxPerHost: a.maxConns}
@@ -112,7 +117,9 @@ func (a *Agent) openListeners() {
 			panic("nomadtest: " + err.Error())
 		}
 		if socket, ok := socket.(*net.UnixListener); ok {
-			socket.SetUnlinkOnClose(false) // a restarted agent may already listen at the path
+			// Do not remove the path on close, because the restarted agent may already be listening
+			// on it.
+			socket.SetUnlinkOnClose(false)
 		}
 		a.listening = append(a.listening, boundServer{newServer(http.HandlerFunc(a.serveSocket)), socket})
 	}
@@ -125,12 +132,14 @@ func (a *Agent) startServers() {
 }
 
 func newServer(h http.Handler) *http.Server {
-	// As in real agents there is no timeout: connections on which nothing was sent yet stay open.
+	// Like a real agent, the server has no timeouts, so a connection stays open even if nothing is
+	// sent on it.
 	return &http.Server{Handler: endOnPanic(h), ErrorLog: log.New(io.Discard, "", 0)}
 }
 
-// endOnPanic ends the program when a handler panics, such as a fault of a test. Package http would only close the connection,
-// and the test would see an agent that does not respond.
+// endOnPanic wraps h so that a panic, for example in an injected fault, crashes the program. By
+// default net/http only closes the connection, and the test would see nothing but an agent that
+// does not respond.
 func endOnPanic(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() {
@@ -148,8 +157,9 @@ func endOnPanic(h http.Handler) http.Handler {
 	})
 }
 
-// bind listens on the agent's port. If another process has it, a new agent takes the next one, and an agent that is
-// started again waits for it.
+// bind listens on the agent's HTTP port. If another process is using the port, a new agent moves on
+// to the next one. A restarted agent has to keep its address, so it waits for the port to become
+// free.
 func (a *Agent) bind() net.Listener {
 	tries := numPorts
 	move := a.changePort
@@ -167,10 +177,11 @@ func (a *Agent) bind() net.Listener {
 	return must(listener, err)
 }
 
-// claimPort listens on the port of a new agent, and keeps the agents of other processes away from it until the cluster is closed.
+// claimPort listens on the port of a new agent, and keeps agents in other processes from taking
+// that port until the cluster is closed.
 //
-// A stopped agent has to refuse connections, so it cannot keep its listener. It keeps the UDP port with the same number, which every
-// new agent has to get first.
+// A stopped agent has to refuse connections, so it cannot keep its listener open. Instead it holds
+// the UDP port with the same number, which every new agent must acquire first.
 func (a *Agent) claimPort() (net.Listener, error) {
 	if a.memory {
 		return a.network("tcp", a.httpAddr())
@@ -195,7 +206,7 @@ func (a *Agent) changePort() {
 	a.http = takePort()
 }
 
-// network listens on the cluster's network.
+// network returns a listener on the cluster's network, which is either real or in memory.
 func (a *Agent) network(network, address string) (net.Listener, error) {
 	if a.memory {
 		return memnet.Listen(network, address)
@@ -206,7 +217,9 @@ func (a *Agent) network(network, address string) (net.Listener, error) {
 // closeServers closes the listeners and all connections.
 func (a *Agent) closeServers() {
 	for _, s := range a.listening {
-		s.listener.Close() // the server would close it only if Serve has already begun
+		// Close the listener explicitly, because the server closes it only if Serve has already
+		// started.
+		s.listener.Close()
 		s.server.Close()
 	}
 }
@@ -226,8 +239,8 @@ func (a *Agent) discard() {
 	}
 }
 
-// makeSocketPath creates a folder for the unix socket. Its path is short, as socket paths are limited to about 100
-// bytes.
+// makeSocketPath creates a directory for the agent's Unix socket, if it has one. The name is kept
+// short because socket paths are limited to about 100 bytes.
 func (a *Agent) makeSocketPath() {
 	if a.socket {
 		a.socketFolder = must(os.MkdirTemp("", "nomadtest-"))
@@ -235,7 +248,8 @@ func (a *Agent) makeSocketPath() {
 	}
 }
 
-// Connections returns the number of open connections to the agent's address, and the highest number since the agent was started.
+// Connections returns the number of open connections to the agent's address, and the highest number
+// since the agent was started.
 //
 // Connections that were refused because of the connection limit are not counted.
 func (a *Agent) Connections() (open, most int) {

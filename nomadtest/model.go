@@ -9,127 +9,136 @@ import (
 	"time"
 )
 
-// mu guards the state of all clusters. There is one lock and not one for each cluster, because agents of different clusters
-// can join each other, and their pools then become one. It costs little: nothing waits, reads or writes while it is held.
+// mu guards the state of all clusters. The clusters share one lock because their agents can join
+// each other, which merges their gossip pools. This costs little as long as no code blocks while
+// holding the lock.
 //
-// Exported methods take it, and decide takes it for a request. The functions of servers.go and pool.go are called with it.
+// Exported methods lock mu themselves, and callLocked locks it for request handlers. The functions
+// in servers.go and pool.go expect their callers to hold it.
 var mu sync.Mutex
 
-// registry maps gossip and RPC addresses to the agents of all clusters. Agents connect through it, without listeners.
+// registry maps gossip and RPC addresses to the agents of all clusters. Agents find each other
+// through it instead of opening connections.
 var registry = map[string]*machine{}
 
-// machine is an agent in memory, as the others know it and as it responds to requests. It knows nothing of listeners, of
-// faults and of the Cluster.
+// A machine is the core of a simulated agent: the state that other agents can see, and the request
+// handlers. It does not depend on network listeners, faults or the Cluster.
 type machine struct {
 	identity
-	id     string // server ID, or empty
-	node   string // node ID, or empty
-	memory bool   // its network is in memory
+	id     string // server ID; empty if the agent is not a server
+	node   string // node ID; empty if the agent is not a client
+	memory bool   // whether the agent uses InMemoryNetwork
 
-	// tokenChanges has the tokens that the cluster got or lost while it ran: the rights of each by its secret, or nil for
-	// one that was revoked.
+	// tokenChanges holds the tokens that have changed since the cluster started, keyed by secret.
+	// The value is the list of rights for an added token, nil for a revoked token, or the constant
+	// expired.
 	tokenChanges *sync.Map
 
-	handling sync.WaitGroup // requests that are being handled
+	handling sync.WaitGroup // counts the requests in progress
 
-	// mu guards the fields below.
+	// The package-level mu guards the fields below.
 	running    bool
 	started    time.Time
-	runContext context.Context // ends when the agent stops
+	runContext context.Context // canceled when the agent stops
 	cancelRun  context.CancelFunc
-	mustRejoin bool              // it has left its pool, and starts in a new one
-	closed     bool              // with its cluster
-	partition  *partition        // set by Cluster.Partition, or nil
-	pool       *pool             // servers only
-	tags       map[string]string // changes of SetTag
-	config     json.RawMessage   // of Self, created on first use
+	mustRejoin bool              // whether the next start puts the server in a new pool
+	closed     bool              // whether the agent's cluster has been closed
+	partition  *partition        // nil unless set by Cluster.Partition
+	pool       *pool             // nil unless the agent is a server
+	tags       map[string]string // tags that were set with SetTag
+	config     json.RawMessage   // configuration for /v1/agent/self, built on first use
 	workers    workers
 
-	// What a client knows of servers, by their RPC addresses.
-	servers         []string      // those that it uses
-	configured      []string      // at first
-	learned         []string      // with the last heartbeat
+	// The following fields are used by client agents. Servers are identified by RPC address.
+	servers         []string      // the servers currently in use
+	configured      []string      // the servers that the agent was configured with
+	learned         []string      // the servers that the last heartbeat returned
 	nextHeartbeat   time.Time     // when the next heartbeat is due
-	hasRegistered   bool          // it has registered with a server since it was started
-	clockOffset     time.Duration // offset from the clock, for tests
-	strictHeartbeat bool          // renew the list of servers only when the heartbeat is due
+	hasRegistered   bool          // whether the agent has registered since it started
+	clockOffset     time.Duration // added to the agent's clock by this package's tests
+	strictHeartbeat bool          // whether only a due heartbeat renews the server list
 
-	history   []entry // of its log
+	history   []entry // the most recent log entries
 	listeners []*listener
 }
 
-// pool is a gossip pool. All its agents share one view.
+// A pool is a gossip pool. All of its servers have the same view of the members.
 type pool struct {
-	members map[string]*member // by full name
-	rafts   map[string]*raft   // by region
+	members map[string]*member // keyed by full name, such as server-1.global
+	rafts   map[string]*raft   // keyed by region
 	keyring keyring
-	queries int // number of Serf queries
+	queries int // number of Serf queries made so far
 
-	cutFrom    *pool // pool before a partition
+	cutFrom    *pool // the pool from which a partition split this one, or nil
 	mergedInto *pool
 
-	expelled  bool // pool of a server that was pruned while it was alive
-	restarted bool // restarted since it was expelled
+	// expelled is set if this pool was created for a server that was pruned while it was still
+	// running. restarted is set once that server has been restarted, which allows it to rejoin.
+	expelled bool
+
+	restarted bool
 }
 
-// member is a server as its pool knows it.
+// A member is a server's entry in a gossip pool.
 type member struct {
 	agent       *machine
 	status      string
 	tags        map[string]string
-	dead        bool            // stopped while its status was leaving
-	missingKeys map[string]bool // gossip keys that were installed while it was stopped
+	dead        bool            // whether the server stopped while its status was leaving
+	missingKeys map[string]bool // gossip keys installed while the server was stopped
 }
 
-// raft is the state of Raft among the servers of a region.
+// A raft holds the Raft state of one region.
 type raft struct {
-	voters []string  // full names; empty before the first election
-	leader string    // full name, or empty
-	lost   time.Time // when the last leader was lost
+	voters []string  // full names of the voters; empty before the first election
+	leader string    // full name of the leader; empty if there is none
+	lost   time.Time // when the region last lost its leader
 	term   int
 	index  int
 	nodes  map[*machine]node
 
-	healthChecks int // how often the leader has reported the health of its servers
+	healthChecks int // number of Autopilot health reports served so far
 }
 
-// node is an agent in client mode as the servers of its region know it.
+// A node is a client agent as the servers of its region see it.
 type node struct {
 	*machine
 	status         string
-	runContext     context.Context // of the agent when the servers saw it last
-	create, modify int             // indexes of the first and the last change
+	runContext     context.Context // the agent's runContext when last seen, to detect restarts
+	create, modify int             // Raft indexes of the node's creation and last change
 }
 
-// partition is a part of the network whose agents reach only each other. Agents that are in none reach each other too.
+// A partition is a part of the network whose agents can reach only each other. Agents with a nil
+// partition form one more such part. The field gives each partition a distinct address.
 type partition struct{ _ byte }
 
-// entry is an entry of an agent's log. fields alternates names and values.
+// An entry is one entry in an agent's log. Its fields are alternating names and values.
 type entry struct {
 	at                     time.Time
 	level, module, message string
 	fields                 []any
 }
 
-// listener gets the new entries of a log.
+// A listener receives the new entries of an agent's log.
 type listener struct {
 	entries chan entry
-	dropped atomic.Int64 // how many there were while the channel was full
+	dropped atomic.Int64 // number of entries dropped because the channel was full
 }
 
-// workers are the scheduler workers of a server.
+// workers describes a server's scheduler workers.
 type workers struct {
 	count   int
 	enabled []string
 }
 
-// keyring holds the gossip keys of a pool, which all its servers share. Without a key, gossip is not encrypted.
+// A keyring holds the gossip keys that all servers in a pool share. If it is empty, gossip is not
+// encrypted.
 type keyring struct {
 	keys    []string
 	primary string
 }
 
-// Statuses of members, as in Serf.
+// These are the member statuses that Serf defines.
 const (
 	alive   = "alive"
 	leaving = "leaving"
@@ -137,7 +146,7 @@ const (
 	left    = "left"
 )
 
-// identity is the configuration, the name and the ports of an agent, in memory or real.
+// An identity holds the configuration, name and ports of a simulated or real agent.
 type identity struct {
 	spec
 	name            string
@@ -147,12 +156,12 @@ type identity struct {
 // Name returns the agent's name, without its region.
 func (a *identity) Name() string { return a.name }
 
-// MemberName returns the agent's name with its region, such as server-1.global. A server has this name in the gossip
-// pool.
+// MemberName returns the agent's name with its region, such as server-1.global. A server has this
+// name in the gossip pool.
 func (a *identity) MemberName() string { return a.fullName() }
 
-// URL returns the agent's HTTP address, such as http://127.0.0.1:40123, or https with TLS. It does not change when the
-// agent is restarted.
+// URL returns the agent's HTTP address, such as http://127.0.0.1:40123. The scheme is https if the
+// agent uses TLS. The address does not change when the agent is restarted.
 func (a *identity) URL() string {
 	if a.tls {
 		return "https://" + a.httpAddr()
@@ -160,12 +169,12 @@ func (a *identity) URL() string {
 	return "http://" + a.httpAddr()
 }
 
-// SerfAddr returns the agent's gossip address for Agent.Join of package nomad, as host:port. Agents in memory do not
-// listen there: they connect without a network.
+// SerfAddr returns the agent's gossip address as host:port, for use with nomad.Agent.Join.
+// Simulated agents do not actually listen on this address, because they communicate in memory.
 func (a *identity) SerfAddr() string { return a.serfAddr() }
 
-// RPCAddr returns the agent's RPC address for Agent.UpdateServers of package nomad and KnownServers, as host:port.
-// Agents in memory do not listen there.
+// RPCAddr returns the agent's RPC address as host:port, for use with nomad.Agent.UpdateServers and
+// KnownServers. Simulated agents do not actually listen on this address.
 func (a *identity) RPCAddr() string { return a.rpcAddr() }
 
 func (a *identity) fullName() string { return a.name + "." + a.region }

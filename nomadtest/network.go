@@ -13,20 +13,21 @@ import (
 	"time"
 )
 
-// Ports are below the ephemeral ranges of operating systems, so that a port is still free when a stopped agent starts
-// again.
+// Agents use ports below the ephemeral port ranges of operating systems, so that a stopped agent's
+// port is still free when the agent is restarted.
 const (
 	firstPort = 10000
 	numPorts  = 22000
 )
 
-// taken holds the ports of all agents, including stopped ones. mu guards it.
+// takenPorts holds the ports of all agents, including stopped ones. It is guarded by mu.
 var takenPorts = map[int]bool{}
 
-// lastPort is the port that was taken last. Processes that start one after the other begin far apart.
+// lastPort is the most recently taken port. Its initial value depends on the process ID, so that
+// processes with consecutive IDs start far apart in the range.
 var lastPort = firstPort + os.Getpid()%numPorts*13597%numPorts
 
-// takePort returns a port that no other agent of this process has.
+// takePort reserves and returns a port that no other agent in this process is using.
 func takePort() int {
 	for range numPorts {
 		lastPort = firstPort + (lastPort+1-firstPort)%numPorts
@@ -38,18 +39,19 @@ func takePort() int {
 	panic(fmt.Sprintf("nomadtest: no port is left: a process can have %d agents at a time", numPorts/3))
 }
 
-// connLimit limits the connections from one address as agents do.
+// A connLimit limits the number of connections per client IP, as real agents do.
 type connLimit struct {
-	maxPerHost int // per address, 0 for no limit
+	maxPerHost int // 0 means no limit
 
 	mu    sync.Mutex
-	conns map[net.Conn]string // remote host of each connection
+	conns map[net.Conn]string // the remote host of each open connection
 	count map[string]int
-	peak  int // maximum of len(conns)
+	peak  int // the highest value that len(conns) has reached
 
 	refused int
 
-	// Token bucket for responses to refused connections: 100 tokens, refilled with 10 a second.
+	// spent and last form a token bucket that limits how many refused connections get a 429
+	// response. It holds refusalBurst tokens and gains refusalsPerSecond tokens each second.
 	spent float64
 	last  time.Time
 }
@@ -63,7 +65,8 @@ const (
 
 // track counts connections and refuses those above the limit.
 //
-// It runs in the goroutine that accepts connections, so that each connection is counted before it is served.
+// It runs in the goroutine that accepts connections, so that each connection is counted before it
+// is served.
 func (l *connLimit) track(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
@@ -117,7 +120,8 @@ func (l *connLimit) remove(conn net.Conn) {
 	}
 }
 
-// through is a writer on the way to another one. Like the writers of package http, it is an http.Flusher.
+// A wrappedWriter is embedded by types that wrap an http.ResponseWriter. It makes them implement
+// http.Flusher, as the writers of net/http do.
 type wrappedWriter struct{ http.ResponseWriter }
 
 func (t wrappedWriter) Flush() { http.NewResponseController(t.ResponseWriter).Flush() }
@@ -135,7 +139,7 @@ func pause(r *http.Request, d time.Duration) {
 	}
 }
 
-// hijack takes over the connection of a response. It returns nil if there is none.
+// hijack takes over the connection behind w. It returns nil if w does not support that.
 func hijack(w http.ResponseWriter) net.Conn {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -144,9 +148,10 @@ func hijack(w http.ResponseWriter) net.Conn {
 	return conn
 }
 
-// compressed returns a writer that compresses if the request accepts it, and a function that finishes the response.
+// compressed returns a writer that compresses the response if the request accepts gzip or deflate,
+// and a function to call at the end of the response.
 //
-// It sets Vary: Accept-Encoding, as agents do.
+// Like a real agent, it always sets the header "Vary: Accept-Encoding".
 func compressed(w http.ResponseWriter, r *http.Request) (http.ResponseWriter, func()) {
 	w.Header().Add("Vary", "Accept-Encoding")
 	for encoding := range strings.SplitSeq(r.Header.Get("Accept-Encoding"), ",") {

@@ -8,10 +8,12 @@ import (
 	"time"
 )
 
-// New starts a cluster like NewCluster, and closes it when the test ends. If the test has failed by then, the failed requests and the
-// last lines of each agent's log are added to the test's log. If an option would make NewCluster panic, New fails the test instead.
+// New starts a cluster like NewCluster, and closes it when the test ends. If the test has failed by
+// then, the failed requests and the last lines of each agent's log are added to the test's log. If
+// an option would make NewCluster panic, New fails the test instead.
 //
-// Inside a testing/synctest bubble, the cluster uses InMemoryNetwork, and t must be the *testing.T of that bubble.
+// Inside a testing/synctest bubble, the cluster uses InMemoryNetwork, and t must be the *testing.T
+// of that bubble.
 func New(t testing.TB, opts ...Option) *Cluster {
 	t.Helper()
 	defer func() {
@@ -41,9 +43,10 @@ func New(t testing.TB, opts ...Option) *Cluster {
 	return c
 }
 
-// awaitHandlers waits until no request is handled any more. A fault of a test may sleep although its request has ended,
-// and synctest panics if a goroutine sleeps after the test. In a bubble the wait takes no time, so that a day is enough
-// for all but a handler that never returns.
+// awaitHandlers waits for all request handlers to return. An injected fault may still be sleeping
+// after its request has ended, and synctest panics if a goroutine is still asleep when the test is
+// over. Time in a bubble is simulated, so the timeout of a day costs nothing. It only guards
+// against a handler that never returns.
 func (c *Cluster) awaitHandlers() {
 	returned := make(chan struct{})
 	go func() {
@@ -58,7 +61,8 @@ func (c *Cluster) awaitHandlers() {
 	}
 }
 
-// inBubble reports whether a test runs in a bubble of testing/synctest. There it must not call Deadline, which panics.
+// inBubble reports whether t runs in a testing/synctest bubble. It relies on the fact that
+// t.Deadline panics inside a bubble.
 func inBubble(t testing.TB) (bubble bool) {
 	if t, ok := t.(interface{ Deadline() (time.Time, bool) }); ok {
 		defer func() { bubble = recover() != nil }()
@@ -67,14 +71,16 @@ func inBubble(t testing.TB) (bubble bool) {
 	return false
 }
 
-// How much report shows: of the agents, and of the requests and the log of each.
+// These constants limit how many agents a report shows, and how many failed requests and log
+// entries it shows for each agent.
 const (
 	reportAgents   = 10
 	reportRequests = 20
 	reportEntries  = 10
 )
 
-// report is what may explain the failure of a test.
+// report returns the failed requests and the latest log entries of the agents, to help explain why
+// a test failed.
 func (c *Cluster) report() string {
 	var b strings.Builder
 	b.WriteString("nomadtest:")

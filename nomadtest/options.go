@@ -13,24 +13,25 @@ import (
 	"github.com/nomad-go/nomad/agentconfig"
 )
 
-// Option describes the agents of a cluster or configures all of them.
+// An Option adds agents to a cluster or configures the cluster.
 type Option interface{ cluster(*setup) }
 
-// AgentOption configures agents.
+// An AgentOption configures agents.
 //
-// Given to Servers, ClientAgents, Both, AddServer or AddClientAgent, it applies to those agents. Given to New or NewCluster, it
-// applies to all agents, also those added later. The options of Servers and the like override it. An option that does
-// not apply to an agent's role has no effect on it.
+// When it is passed to Servers, ClientAgents, Both, AddServer or AddClientAgent, it applies only to
+// those agents. When it is passed to New or NewCluster, it applies to all agents, including those
+// added later. Options for specific agents take precedence over options for the whole cluster. An
+// option that does not apply to an agent's role has no effect on that agent.
 type AgentOption interface {
 	Option
 	agent(*spec)
 }
 
-// setup collects the options of NewCluster.
+// A setup collects the options passed to NewCluster.
 type setup struct {
 	groups []group
 	common []AgentOption
-	memory bool // in-memory network
+	memory bool // whether InMemoryNetwork was given
 }
 
 func newSetup(opts []Option) (s setup) {
@@ -48,15 +49,16 @@ type clusterOption func(*setup)
 
 func (o clusterOption) cluster(s *setup) { o(s) }
 
-// InMemoryNetwork connects the agents through a network in this process, without sockets. A cluster then works in a
-// bubble of testing/synctest. New does this by itself in a bubble. Its agents refuse to record CPU profiles and traces,
-// which the runtime cannot record in a bubble.
+// InMemoryNetwork makes the agents listen on an in-memory network instead of on sockets, so that
+// the cluster works inside a testing/synctest bubble. New adds this option automatically in a
+// bubble. The agents refuse requests for CPU profiles and traces, because the runtime cannot record
+// those in a bubble.
 //
-// All clients of package nomad can connect to these agents by URL. Other HTTP clients can use nomad.Client.HTTPClient.
-// Other programs cannot connect.
+// Every nomad.Client in the process can connect to the agents by their URLs. Other HTTP code can
+// connect through nomad.Client.HTTPClient. Other processes cannot connect.
 func InMemoryNetwork() Option { return clusterOption(func(s *setup) { s.memory = true }) }
 
-// group is a number of agents with the same role and options.
+// A group describes several agents that have the same role and options.
 type group struct {
 	kind string
 	n    int
@@ -71,7 +73,7 @@ type agentOption func(*spec)
 func (o agentOption) agent(s *spec)    { o(s) }
 func (o agentOption) cluster(s *setup) { s.common = append(s.common, o) }
 
-// spec is the configuration of an agent.
+// A spec is the configuration of an agent.
 type spec struct {
 	server, client bool
 	names          []string
@@ -89,11 +91,11 @@ type spec struct {
 	knownServers   []string
 	logFile        string
 	settings       []setting
-	tokens         map[string][]string // added by Token, with their rights
-	events         *eventLog           // of the cluster; nil for a real agent
+	tokens         map[string][]string // the rights of each token added by the Token option
+	events         *eventLog           // the cluster's events; nil for a real agent
 }
 
-// setting is a value of the configuration that an agent reports.
+// A setting overrides one value in the configuration that an agent reports.
 type setting struct {
 	path  []string
 	value any
@@ -105,24 +107,25 @@ func defaultSpec() spec {
 
 // Servers adds n servers named server-1, server-2 and so on.
 //
-// The numbers continue if Servers is given more than once. Each server expects n servers before the first election
-// (bootstrap_expect); see Expect.
+// If Servers is given more than once, the numbering continues. By default, each server waits for n
+// servers before the first election (bootstrap_expect); see Expect.
 func Servers(n int, opts ...AgentOption) Option {
 	return newGroup("server", n, spec{server: true, expect: n}, opts)
 }
 
-// ClientAgents adds n agents in client mode named client-1, client-2 and so on. They connect to the servers of their
-// region.
+// ClientAgents adds n client agents named client-1, client-2 and so on. They connect to the servers
+// of their region.
 func ClientAgents(n int, opts ...AgentOption) Option {
 	return newGroup("client", n, spec{client: true}, opts)
 }
 
-// Clients is ClientAgents.
+// Clients is the same as ClientAgents.
 //
-// Deprecated: Use ClientAgents. Cluster.Client returns API clients, which this function does not make.
+// Deprecated: Use ClientAgents. This name is easily confused with Cluster.Client, which returns an
+// API client.
 func Clients(n int, opts ...AgentOption) Option { return ClientAgents(n, opts...) }
 
-// Both adds n agents in server and client mode named both-1, both-2 and so on.
+// Both adds n agents that are both server and client, named both-1, both-2 and so on.
 func Both(n int, opts ...AgentOption) Option {
 	return newGroup("both", n, spec{server: true, client: true, expect: n}, opts)
 }
@@ -135,16 +138,19 @@ func newGroup(kind string, n int, s spec, opts []AgentOption) Option {
 // DefaultVersion is the version of Nomad that agents report by default.
 const DefaultVersion = "2.0.5"
 
-// DefaultMaxConns is the number of connections that an agent accepts from one address by default, as real agents do.
+// DefaultMaxConns is the number of connections per client IP that an agent accepts by default. Real
+// agents have the same default.
 const DefaultMaxConns = 100
 
-// Names sets the names of agents. It panics unless there is one name for each agent, and no name twice.
+// Names sets the names of agents. There must be exactly one name for each agent, and the names must
+// be unique. Otherwise starting the agents panics.
 func Names(names ...string) AgentOption { return agentOption(func(s *spec) { s.names = names }) }
 
-// Version sets the version of Nomad that agents imitate and report. The default is DefaultVersion. It panics for what
-// is not a version.
+// Version sets the version of Nomad that agents simulate and report. The default is DefaultVersion.
+// Version panics if its argument is not a valid version number.
 //
-// The version determines the endpoints, the fields of Self and of nodes, and some error messages.
+// The version determines which endpoints exist, which fields appear in the agent's configuration
+// and in nodes, and the text of some errors.
 func Version(version string) AgentOption {
 	panicUnless(versionForm.MatchString(version), "Version(%q): want one such as %s, 1.11.3 or 2.1.0-beta.1", version, DefaultVersion)
 	return agentOption(func(s *spec) { s.version = version })
@@ -158,39 +164,43 @@ func Region(name string) AgentOption { return agentOption(func(s *spec) { s.regi
 // Datacenter sets the datacenter of agents. The default is dc1.
 func Datacenter(name string) AgentOption { return agentOption(func(s *spec) { s.dc = name }) }
 
-// Expect sets how many servers of its region a server waits for before the first election (bootstrap_expect).
+// Expect sets how many servers of its region a server waits for before the first election
+// (bootstrap_expect).
 //
-// The default is the number n of the call of Servers or Both that adds the server, and 0 for AddServer. A server with 0
-// never starts an election; it waits until a leader adds it.
+// The default is the n that was passed to Servers or Both, or 0 for AddServer. A server that
+// expects 0 servers never starts an election, but waits for a leader to add it.
 func Expect(n int) AgentOption {
 	panicUnless(n >= 0, "Expect(%d): want 0 or more", n)
 	return agentOption(func(s *spec) { s.expect = n })
 }
 
-// Unjoined starts each server in its own gossip pool, to test Agent.Join of package nomad.
+// Unjoined starts each server in its own gossip pool, which is useful for testing nomad.Agent.Join.
 func Unjoined() AgentOption { return agentOption(func(s *spec) { s.unjoined = true }) }
 
-// Debug sets enable_debug: agents without ACLs then allow Agent.Host and Agent.Profile of package nomad.
+// Debug sets enable_debug, which makes agents without ACLs allow nomad.Agent.Host and
+// nomad.Agent.Profile.
 //
-// As with real agents it is off by default, and these calls return ErrPermissionDenied.
+// As in real agents, the setting is off by default, and those calls then return
+// nomad.ErrPermissionDenied.
 func Debug() AgentOption { return agentOption(func(s *spec) { s.debug = true }) }
 
 // ACLs makes agents require a token.
 //
-// Agents know ManagementToken, AgentReadToken, AgentWriteToken, NodeReadToken and ExpiredToken. A nomad.Client from
-// Cluster.Client uses ManagementToken by default.
+// Agents know ManagementToken, AgentReadToken, AgentWriteToken, NodeReadToken and ExpiredToken. A
+// nomad.Client from Cluster.Client uses ManagementToken by default.
 func ACLs() AgentOption { return agentOption(func(s *spec) { s.acls = true }) }
 
-// TLS makes agents serve https.
+// TLS makes agents serve HTTPS.
 //
-// The certificate is issued by the cluster's own authority for 127.0.0.1, localhost and server.<region>.nomad, or
-// client.<region>.nomad in client mode. A nomad.Client from Cluster.Client trusts it. Cluster.TLSFiles returns files
-// for other programs.
+// The cluster's own CA issues each certificate for 127.0.0.1, localhost and server.<region>.nomad,
+// or client.<region>.nomad for a client agent. A nomad.Client from Cluster.Client trusts that CA.
+// For other programs, use Cluster.TLSFiles.
 func TLS() AgentOption { return agentOption(func(s *spec) { s.tls = true }) }
 
-// MutualTLS makes agents serve https and require a client certificate (verify_https_client).
+// MutualTLS makes agents serve HTTPS and require a client certificate (verify_https_client).
 //
-// A nomad.Client from Cluster.Client has a certificate. Cluster.TLSFiles returns files for other programs.
+// A nomad.Client from Cluster.Client presents such a certificate. For other programs, use
+// Cluster.TLSFiles.
 func MutualTLS() AgentOption {
 	return agentOption(func(s *spec) {
 		s.tls = true
@@ -198,16 +208,19 @@ func MutualTLS() AgentOption {
 	})
 }
 
-// Socket makes agents in client mode also listen on a unix socket, as Nomad's task API does. Its path is
-// Agent.SocketPath.
+// Socket makes client agents also listen on a Unix socket, as Nomad's task API does.
+// Agent.SocketPath returns the socket's path.
 //
-// Requests on the socket require a token. Without ACLs any token is accepted. The leader checks each token, or any
-// server for a stale query, so requests get the status 500 while there is no leader.
+// Requests on the socket require a token, although any token is accepted if ACLs are disabled. The
+// leader checks each token, so requests fail with status 500 while there is no leader. For a stale
+// query, any server can check the token.
 func Socket() AgentOption { return agentOption(func(s *spec) { s.socket = true }) }
 
-// GossipKey encrypts the gossip of servers, as the keyring calls of package nomad require.
+// GossipKey sets the key with which servers encrypt their gossip. The keyring methods of package
+// nomad work only if gossip is encrypted.
 //
-// The key has 16, 24 or 32 bytes in base64. Servers without a common key cannot join each other.
+// The key must be 16, 24 or 32 bytes, encoded in base64. Servers that have no key in common cannot
+// join each other.
 func GossipKey(key string) AgentOption {
 	panicUnless(isGossipKey(key), "GossipKey: want 16, 24 or 32 bytes in base64")
 	return agentOption(func(s *spec) { s.gossipKey = key })
@@ -218,44 +231,50 @@ func isGossipKey(key string) bool {
 	return err == nil && (len(raw) == 16 || len(raw) == 24 || len(raw) == 32)
 }
 
-// MaxConns sets how many connections an agent accepts from one address (http_max_conns_per_client).
+// MaxConns sets how many connections per client IP an agent accepts (http_max_conns_per_client).
 //
-// The default is DefaultMaxConns; 0 means no limit. The first 100 connections above the limit get a 429 response, then
-// 10 a second; the others are closed without a response.
+// The default is DefaultMaxConns, and 0 means no limit. The first 100 connections above the limit
+// get a 429 response. After that, only 10 per second do, and the rest are closed without a
+// response.
 func MaxConns(n int) AgentOption {
 	panicUnless(n >= 0, "MaxConns(%d): want 0 or more", n)
 	return agentOption(func(s *spec) { s.maxConns = n })
 }
 
-// RealDelays makes agents as slow as real ones where those wait on purpose.
+// RealDelays makes agents wait wherever real agents do:
 //
-// A server without a leader responds to Agent.Health of package nomad after 5 s. A log stream starts with its first
-// heartbeat after 1 s. An agent in server and client mode has its own address twice in its list of servers for the
-// first 15 s. From version 1.11.2 on, an event stream that is refused stays silent for 15 s before it ends, and one that
-// its server gives up for a minute.
+//   - A server without a leader takes 5 s to respond to nomad.Agent.Health and to other requests
+//     that need a leader.
+//   - A log stream sends its first heartbeat after 1 s instead of at once.
+//   - An agent that is both server and client lists its own address twice among its servers for the
+//     first 15 s.
+//   - With version 1.11.2 and later, a rejected event stream stays silent for 15 s before it ends.
+//     A stream that the server has dropped stays silent for a minute.
 func RealDelays() AgentOption { return agentOption(func(s *spec) { s.realDelays = true }) }
 
-// KnownServers sets the RPC addresses of the servers that an agent in client mode knows at first. Until it has reached
-// one of them, it does not respond to requests that need a server.
+// KnownServers sets the RPC addresses of the servers that a client agent starts with. Until the
+// agent has reached one of them, it does not respond to requests that need a server.
 //
-// The default is the servers of its region. Agent.RPCAddr returns the RPC address of an agent, or Process.RPCAddr for real
-// agents.
+// By default, a client agent knows the servers of its region. To get a server's RPC address, call
+// Agent.RPCAddr, or Process.RPCAddr for a real agent.
 func KnownServers(addresses ...string) AgentOption {
 	return agentOption(func(s *spec) { s.knownServers = append([]string{}, addresses...) })
 }
 
-// LogFile sets log_file, so that Agent.MonitorExport of package nomad works with OnDisk.
+// LogFile sets log_file, so that nomad.Agent.MonitorExport works with OnDisk.
 //
-// An agent in memory writes no file: it responds with the entries that it keeps in memory.
+// A simulated agent does not write a file. It responds with the log entries that it keeps in
+// memory.
 func LogFile() AgentOption {
 	return agentOption(func(s *spec) { s.logFile = "/var/log/nomad.log" })
 }
 
-// Config changes a value of the configuration that Agent.Self of package nomad returns. It does not change the agent's
-// behavior.
+// Config changes a value in the configuration that nomad.Agent.Self returns. It does not change the
+// agent's behavior.
 //
-// The path consists of field names of agentconfig.Config or of names in the JSON that agents send, such as
-// "Telemetry.PublishNodeMetrics". Config panics for any other path. The value is sent as JSON, whatever its type is.
+// The path is a dot-separated list of field names, such as "Telemetry.PublishNodeMetrics". The
+// names come from agentconfig.Config or from the JSON that agents send, and Config panics if the
+// path exists in neither. The value is encoded as JSON, and its type is not checked.
 func Config(path string, value any) AgentOption {
 	keys := strings.Split(path, ".")
 	err := checkConfigPath(keys)
@@ -263,12 +282,13 @@ func Config(path string, value any) AgentOption {
 	return agentOption(func(s *spec) { s.settings = append(s.settings, setting{keys, value}) })
 }
 
-// checkConfigPath returns an error for a path that no agent's configuration has.
+// checkConfigPath returns an error if path exists neither in agentconfig.Config nor in a recorded
+// configuration.
 func checkConfigPath(path []string) error {
 	typ := reflect.TypeFor[agentconfig.Config]()
 	for i, key := range path {
 		if kind := typ.Kind(); kind == reflect.Map || kind == reflect.Slice {
-			return nil // any key is valid
+			return nil // any key is valid below a map or a slice
 		}
 		var names []string
 		if typ.Kind() == reflect.Struct {
@@ -297,7 +317,7 @@ func checkConfigPath(path []string) error {
 	return nil
 }
 
-// reported reports whether a recorded configuration of some version has the path.
+// isRecordedPath reports whether path exists in the recorded configuration of any version.
 func isRecordedPath(path []string) bool {
 	for _, self := range selfRecordings() {
 		var at any
@@ -339,7 +359,7 @@ func (g group) specs(common []AgentOption, nextName func(kind string) string) (s
 	return specs, names
 }
 
-// check resets options that do not apply to the agent's role.
+// clearUnusedOptions clears the options that do not apply to the agent's role.
 func (s *spec) clearUnusedOptions() {
 	if !s.server {
 		s.expect = 0
@@ -351,7 +371,8 @@ func (s *spec) clearUnusedOptions() {
 	}
 }
 
-// atLeast reports whether the agent's version of Nomad is that or a later one, a prerelease of it too.
+// atLeast reports whether the agent's Nomad version is want or later. A prerelease counts as the
+// version that it precedes.
 func (s *spec) atLeast(want ...int) bool {
 	return slices.Compare(versionNumbers(s.version), append(want, 0, 0)[:3]) >= 0
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// present reports whether a member is running. A member that was forced to leave while it was alive keeps running with
-// the status leaving.
+// isRunning reports whether the pool considers the member to be running. This includes a member
+// that was forced to leave while it was alive, which keeps running with the status leaving.
 func (m *member) isRunning() bool { return m.status == alive || m.status == leaving && !m.dead }
 
 func newPool(key string) *pool {
@@ -24,13 +24,13 @@ func (p *pool) raft(region string) *raft {
 	return p.rafts[region]
 }
 
-// add makes an agent an alive member.
+// add adds a server to the pool with the status alive, logs the event and updates Raft.
 func (p *pool) add(a *machine) {
 	p.logEverywhere("EventMemberJoin", p.addMember(a))
 	p.updateRaft()
 }
 
-// admit adds a member without logging it and without settling Raft.
+// addMember is like add, but does not log the event or update Raft.
 func (p *pool) addMember(a *machine) *member {
 	m := &member{agent: a, status: alive, tags: a.memberTags()}
 	if before := p.members[a.fullName()]; before != nil && before.agent == a {
@@ -40,19 +40,20 @@ func (p *pool) addMember(a *machine) *member {
 	return m
 }
 
-// logEverywhere logs a member event on all running servers.
+// logEverywhere writes a gossip event about a member to the log of every running server.
 func (p *pool) logEverywhere(event string, about *member) {
 	for _, m := range p.runningMembers() {
 		m.agent.logMember(event, about.agent)
 	}
 }
 
-// logMember logs a member event on a server.
+// logMember writes a gossip event about a member to this server's log.
 func (a *machine) logMember(event string, about *machine) {
 	a.emit("info", "nomad", "serf: "+event, "member", about.fullName(), "address", about.serfAddr())
 }
 
-// conflict returns a name that different servers have in the two pools, or an empty string.
+// conflict returns a member name that belongs to different servers in the two pools, or the empty
+// string if there is none.
 func (p *pool) conflict(other *pool) string {
 	for _, name := range sortedKeys(p.members) {
 		if m := other.members[name]; m != nil && m.agent != p.members[name].agent {
@@ -62,8 +63,8 @@ func (p *pool) conflict(other *pool) string {
 	return ""
 }
 
-// expelledPools returns the pools of servers that were pruned while they were alive. Only these pools learn the status
-// of members outside of them.
+// expelledPools returns the pools of the servers that were pruned while they were running. Unlike
+// other pools, these keep tracking the status of servers outside the pool.
 func expelledPools() (pools []*pool) {
 	for _, a := range registry {
 		if a.server && a.pool != nil && a.pool.expelled && !slices.Contains(pools, a.pool) {
@@ -73,21 +74,22 @@ func expelledPools() (pools []*pool) {
 	return pools
 }
 
-// note sets the status of another server in the pool of an expelled server.
+// observeStatus records the new status of another server in the pool of an expelled server.
 func (p *pool) observeStatus(a *machine, status string) {
 	if m := p.members[a.fullName()]; m != nil && m.agent == a {
 		m.status = status
 	}
 }
 
-// memberEvents has the event that servers log when a member gets a status.
+// memberEvents maps each member status to the event that servers log when a member changes to it.
 var memberEvents = map[string]string{alive: "EventMemberJoin", failed: "EventMemberFailed", left: "EventMemberLeave"}
 
-// set changes the status of a member.
+// setStatus changes the status of a member, logs the event and updates Raft.
 func (p *pool) setStatus(name, status string) {
 	if m := p.members[name]; m != nil {
 		if status == failed && m.status == leaving {
-			m.dead = true // its peers still report it as leaving
+			// The other servers keep reporting the member as leaving.
+			m.dead = true
 			p.updateRaft()
 			return
 		}
@@ -97,7 +99,8 @@ func (p *pool) setStatus(name, status string) {
 	}
 }
 
-// retire removes a leaving server from Raft, so that it does not count for the quorum.
+// removeVoter removes a server that is leaving from Raft, so that it no longer counts toward the
+// quorum. It does nothing if the region has no leader or only one voter.
 func (p *pool) removeVoter(a *machine) {
 	r := p.raft(a.region)
 	if r.leader == "" || len(r.voters) == 1 {
@@ -107,7 +110,8 @@ func (p *pool) removeVoter(a *machine) {
 	r.index++
 }
 
-// unite merges two pools, except the pool of an expelled server that was not restarted.
+// mergePools merges two pools. It does nothing if one of them belongs to an expelled server that
+// has not been restarted.
 func mergePools(p, other *pool) {
 	if p.expelled {
 		p, other = other, p
@@ -117,9 +121,9 @@ func mergePools(p, other *pool) {
 	}
 }
 
-// merge adds the members of another pool.
+// merge moves the members of other into p.
 //
-// If both pools know a member, it is alive if it is running, and otherwise left if one of them has that status.
+// If the pools disagree about a member, the status alive takes precedence, then left, then failed.
 func (p *pool) merge(other *pool) {
 	if p == other {
 		return
@@ -138,7 +142,8 @@ func (p *pool) merge(other *pool) {
 	}
 	other.mergedInto = p
 	for region, r := range other.rafts {
-		// A region keeps one Raft: the one with a leader, or else this pool's if it has had an election.
+		// Each region keeps only one Raft state. Keep this pool's state, unless it has never had an
+		// election or only the other pool has a leader.
 		mine := p.raft(region)
 		if len(mine.voters) == 0 || mine.leader == "" && r.leader != "" {
 			p.rafts[region] = r
@@ -147,7 +152,8 @@ func (p *pool) merge(other *pool) {
 	p.updateRaft()
 }
 
-// transfer makes another voter the leader of its region.
+// transferLeadership makes a server the leader of its region, and reports whether it succeeded. The
+// region must already have a leader, and the server must be a running voter.
 func (p *pool) transferLeadership(a *machine) bool {
 	r := p.raft(a.region)
 	if r.leader == "" || !slices.Contains(r.voters, a.fullName()) || !p.isAlive(a.fullName()) {
@@ -159,15 +165,17 @@ func (p *pool) transferLeadership(a *machine) bool {
 	return true
 }
 
-// lead starts a new term with a leader.
+// startTerm starts a new term with the named server as leader.
 func (r *raft) startTerm(p *pool, name string) {
 	r.leader = name
 	r.term++
-	r.index = max(r.index+2, 10) // a new region begins with entries for its defaults
+	// The log of a new region starts with several entries for default settings, so the index is at
+	// least 10.
+	r.index = max(r.index+2, 10)
 	p.members[name].agent.emit("info", "nomad", "cluster leadership acquired")
 }
 
-// leader returns the leader of a region as the pool's servers know it, or nil.
+// leader returns the leader of a region as seen by the pool's servers, or nil if there is none.
 func (p *pool) leader(region string) *machine {
 	if m := p.members[p.raft(region).leader]; m != nil {
 		return m.agent
@@ -175,10 +183,11 @@ func (p *pool) leader(region string) *machine {
 	return nil
 }
 
-// forceLeave marks a failed member as left, or removes it with prune.
+// forceLeave marks a failed member as left. If prune is set, it removes the member instead.
 //
-// A running member refutes this: it stays alive if a third member can pass that on. In a pool of two it has the status
-// leaving until it joins again, but keeps running. With prune, a running member is expelled.
+// A member that is still running refutes the claim that it has left, and stays alive if a third
+// member can spread the refutation. In a pool of two, it keeps running but has the status leaving
+// until it joins again. If prune is set, a running member is expelled.
 func (p *pool) forceLeave(name string, prune bool) {
 	m := p.members[name]
 	switch {
@@ -186,7 +195,8 @@ func (p *pool) forceLeave(name string, prune bool) {
 		return
 	case m.isRunning() && prune && m.agent.pool == p:
 		p.expel(m.agent)
-	case prune: // not running, or not in this pool any more
+	case prune:
+		// The member has stopped or is in another pool, so it only has to be deleted.
 	case m.isRunning() && len(p.runningMembers()) > 2:
 		m.status = alive
 	case m.isRunning():
@@ -200,7 +210,8 @@ func (p *pool) forceLeave(name string, prune bool) {
 	p.updateRaft()
 }
 
-// expel moves a running server to its own pool with a copy of the members and without Raft.
+// expel moves a running server to a pool of its own. That pool has a copy of the member list, and
+// never has a leader.
 func (p *pool) expel(a *machine) {
 	a.pool = p.split()
 	a.pool.cutFrom = nil
@@ -212,9 +223,10 @@ func (p *pool) expel(a *machine) {
 	a.pool.members[a.fullName()].status = alive
 }
 
-// settle updates Raft in each region after a change of members.
+// updateRaft updates the Raft state of every region after the members have changed.
 //
-// Where there is a quorum, a leader is elected. A leader removes voters that have left and adds new servers.
+// A region that has a quorum elects a leader. The leader then removes the voters that have left and
+// adds new servers.
 func (p *pool) updateRaft() {
 	if p.expelled {
 		return
@@ -233,8 +245,9 @@ func (p *pool) updateRaft() {
 	}
 }
 
-// bootstrap returns the first voters of a region once the expected number of servers is running. Servers with
-// bootstrap_expect 1 come first, because they do not wait for others.
+// bootstrap returns the initial voters of a region, or nil if fewer servers are running than
+// expected. Servers with bootstrap_expect 1 are listed first, because they do not wait for the
+// others.
 func (p *pool) bootstrap(region string) []string {
 	var first, others []string
 	expect := 0
@@ -258,7 +271,8 @@ func (p *pool) isAlive(name string) bool {
 	return m != nil && m.isRunning()
 }
 
-// elect keeps a leader that is alive and has a quorum, and otherwise elects another.
+// elect updates the leader of r. Without a quorum there is no leader. With a quorum, the current
+// leader stays if it is running, and otherwise a new one is elected.
 func (p *pool) elect(r *raft) {
 	var up []string
 	for _, name := range r.voters {
@@ -281,7 +295,8 @@ func (p *pool) elect(r *raft) {
 	}
 }
 
-// reconcile updates the voters of a region to its members, as a leader does. It reports whether they changed.
+// reconcile brings the voters of a region in line with the pool's members, as a real leader does.
+// It reports whether the voters changed.
 func (p *pool) reconcile(region string, r *raft) bool {
 	voters := slices.DeleteFunc(slices.Clone(r.voters), func(name string) bool {
 		m := p.members[name]
@@ -300,7 +315,7 @@ func (p *pool) reconcile(region string, r *raft) bool {
 	return true
 }
 
-// up returns the running members, by name.
+// runningMembers returns the running members, sorted by name.
 func (p *pool) runningMembers() (members []*member) {
 	for _, name := range sortedKeys(p.members) {
 		if m := p.members[name]; m.isRunning() {
@@ -310,7 +325,7 @@ func (p *pool) runningMembers() (members []*member) {
 	return members
 }
 
-// voters returns the voters of a region's Raft, also those that do not run.
+// voters returns the Raft voters of a region, including those that are not running.
 func (p *pool) voters(region string) (members []*member) {
 	for _, name := range p.raft(region).voters {
 		if m := p.members[name]; m != nil {
@@ -320,7 +335,7 @@ func (p *pool) voters(region string) (members []*member) {
 	return members
 }
 
-// regions returns the regions of members, by name.
+// regions returns the sorted names of the regions that the members belong to.
 func regions(members iter.Seq[*member]) []string {
 	seen := map[string]bool{}
 	for m := range members {
@@ -329,7 +344,7 @@ func regions(members iter.Seq[*member]) []string {
 	return sortedKeys(seen)
 }
 
-// aliveServers returns the running servers of a region, by name.
+// aliveServers returns the running servers of a region, sorted by name.
 func (p *pool) aliveServers(region string) (servers []*machine) {
 	for _, m := range p.runningMembers() {
 		if m.agent.region == region {
@@ -346,12 +361,12 @@ func newKeyring(key string) keyring {
 	return keyring{[]string{key}, key}
 }
 
-// shares reports whether servers with the two keyrings can communicate.
+// shares reports whether two servers with these keyrings can decrypt each other's gossip.
 func (k keyring) shares(other keyring) bool {
 	return k.primary == other.primary || slices.Contains(other.keys, k.primary) && slices.Contains(k.keys, other.primary)
 }
 
-// split returns a copy of the pool for members that are cut off from it.
+// split returns a copy of the pool, for use by servers that are being cut off from it.
 func (p *pool) split() *pool {
 	part := &pool{members: map[string]*member{}, rafts: map[string]*raft{}, keyring: p.keyring, cutFrom: p,
 		expelled: p.expelled, restarted: p.restarted}
@@ -379,7 +394,8 @@ func (p *pool) failUnreached(isUnreached func(*machine) bool) {
 	p.updateRaft()
 }
 
-// mergedPool returns the pool that this one was merged into, or this one if it was not.
+// mergedPool returns the pool that p was eventually merged into, or p itself if it was never
+// merged.
 func (p *pool) mergedPool() *pool {
 	for p.mergedInto != nil {
 		p = p.mergedInto
@@ -387,7 +403,7 @@ func (p *pool) mergedPool() *pool {
 	return p
 }
 
-// member returns the agent's entry in its pool, or nil.
+// member returns the agent's entry in its gossip pool, or nil if it has none.
 func (a *machine) member() *member {
 	if !a.server {
 		return nil
@@ -395,7 +411,7 @@ func (a *machine) member() *member {
 	return a.pool.members[a.fullName()]
 }
 
-// memberTags returns the tags of a server's member.
+// memberTags returns the gossip tags of a server.
 func (a *machine) memberTags() map[string]string {
 	tags := map[string]string{
 		"role": "nomad", "region": a.region, "dc": a.dc, "id": a.id, "build": a.version, "revision": "",
@@ -412,7 +428,7 @@ func (a *machine) memberTags() map[string]string {
 	return tags
 }
 
-// isLeader reports whether the agent leads its region.
+// isLeader reports whether the agent is the leader of its region.
 func (a *machine) isLeader() bool { return a.running && a.pool.leader(a.region) == a }
 
 // reaches reports whether the agent can connect to another agent.
@@ -420,7 +436,7 @@ func (a *machine) reaches(other *machine) bool {
 	return other.running && a.partition == other.partition
 }
 
-// countWithout returns the number of running members that do not have a key.
+// countWithout returns the number of running members that lack the given gossip key.
 func (p *pool) countWithout(key string) (n int) {
 	for _, m := range p.runningMembers() {
 		if m.missingKeys[key] {
@@ -430,7 +446,8 @@ func (p *pool) countWithout(key string) (n int) {
 	return n
 }
 
-// installKey installs a key on the running members.
+// installKey installs a gossip key on the running members, and records that the other members lack
+// it.
 func (p *pool) installKey(key string) {
 	for _, m := range p.members {
 		if m.isRunning() {
@@ -444,7 +461,7 @@ func (p *pool) installKey(key string) {
 	}
 }
 
-// live marks the agent as running.
+// markRunning marks the agent as running.
 func (a *machine) markRunning() {
 	a.running = true
 	a.started = time.Now()
@@ -452,7 +469,7 @@ func (a *machine) markRunning() {
 	a.runContext, a.cancelRun = context.WithCancel(context.Background())
 }
 
-// die marks the agent as stopped and ends its log streams.
+// markStopped marks the agent as stopped, and ends its requests and log streams.
 func (a *machine) markStopped() {
 	a.running = false
 	a.cancelRun()

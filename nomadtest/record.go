@@ -16,34 +16,33 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// maxRecord is how many requests an agent remembers, maxRequestBody how much of each it reads, and maxNoted how much it
-// remembers of a response that reports a failure.
 const (
-	maxRequests    = 10_000
-	maxRequestBody = 4 << 20
-	maxMessage     = 200
+	maxRequests    = 10_000  // number of requests that an agent keeps
+	maxRequestBody = 4 << 20 // number of bytes kept from each request body
+	maxMessage     = 200     // number of bytes kept from the body of an error response
 )
 
-// Request is a request to an agent, with the status of its response. When it is printed or encoded as JSON, headers and
-// body are left out. So are query parameters that Nomad does not define.
+// A Request is a request that an agent has received, together with the status of its response. When
+// it is printed or encoded as JSON, the headers and the body are omitted, and the values of unknown
+// query parameters are redacted.
 type Request struct {
 	Time   time.Time
 	Method string
-	Path   string // such as /v1/agent/members
+	Path   string // for example, /v1/agent/members
 	Query  url.Values
-	Header http.Header  // without the token
-	Token  nomad.Secret // of the header X-Nomad-Token or Authorization
-	Body   []byte       // at most 4 MiB
+	Header http.Header  // the headers, except those that carry the token
+	Token  nomad.Secret // the token from X-Nomad-Token or Authorization
+	Body   []byte       // the first 4 MiB of the body
 
-	Status int  // of the response; 0 if there is none, or none yet
-	Fault  bool // it met a fault
+	Status int  // the status code of the response, or 0 if none has been sent
+	Fault  bool // whether a fault was applied to the request
 
-	message string // the begin of a body that reports a failure
-	partial bool   // the response was cut short
+	message string // the start of the body of an error response
+	partial bool   // whether the response was cut short
 }
 
-// String returns the request and its response on one line, such as "GET /v1/agent/members: 500 No cluster leader
-// (fault)".
+// String returns the request and its response on one line, such as "GET /v1/agent/members: 500 No
+// cluster leader (fault)".
 func (r Request) String() string {
 	u := url.URL{Path: r.Path, RawQuery: r.shownQuery()}
 	text := r.Method + " " + u.String() + ": no response"
@@ -59,14 +58,16 @@ func (r Request) String() string {
 	return r.sanitize(text)
 }
 
-// shownParameters are those that agents know. Others may hold anything.
+// shownParameters lists the query parameters whose values are safe to print. Any other parameter
+// might contain a secret.
 var shownParameters = []string{
 	"address", "consistent", "debug", "follow", "gc", "index", "log_include_location", "log_json", "log_level", "logs_since", "namespace",
 	"node", "node_id", "on_disk", "per_page", "plain", "prefix", "pretty", "prune", "region", "seconds", "server_id", "service_name",
 	"stale", "topic", "type", "wait",
 }
 
-// shownQuery is the query without the values of other parameters.
+// shownQuery returns the query string, with the values redacted for all parameters that are not in
+// shownParameters.
 func (r Request) shownQuery() string {
 	shown := url.Values{}
 	for name, values := range r.Query {
@@ -78,12 +79,12 @@ func (r Request) shownQuery() string {
 	return shown.Encode()
 }
 
-// clean returns text on one line, without the secrets of the request.
+// sanitize returns text as a single line, with the request's token redacted.
 func (r Request) sanitize(text string) string {
 	return show.Message(show.Redact(text, r.Token.Reveal()), 1<<10)
 }
 
-// Format prints what String returns, whatever the verb.
+// Format prints the result of String, regardless of the verb.
 func (r Request) Format(f fmt.State, _ rune) { io.WriteString(f, r.String()) }
 
 // MarshalJSON encodes the request as an object, such as
@@ -102,19 +103,20 @@ func (r Request) MarshalJSON() ([]byte, error) {
 	}{r.Time, r.sanitize(r.Method), r.sanitize(r.Path), r.sanitize(r.shownQuery()), r.Status, r.Fault})
 }
 
-// failed reports whether the test that sent the request may have failed for it.
+// failed reports whether the request got an error response, an incomplete response or no response
+// at all.
 func (r Request) failed() bool { return r.partial || r.Status == 0 || r.Status >= 400 }
 
-// record has the requests that an agent received.
+// A record holds the requests that an agent has received.
 type record struct {
 	mu       sync.Mutex
-	requests []*Request // ring buffer once it is full
+	requests []*Request // used as a ring buffer once it has maxRequests elements
 	oldest   int
 }
 
-// Requests returns the last 10,000 requests that the agent received, the oldest first. Requests with a fault are
-// included. Requests that were refused because of MaxConns are not, and neither are the probes that a Client sends
-// by itself.
+// Requests returns the last 10,000 requests that the agent has received, oldest first. The list
+// includes requests to which a fault was applied. It does not include requests that were refused
+// because of MaxConns, or the probes that a Client sends on its own behalf.
 func (r *record) Requests() []Request {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,10 +135,12 @@ func (r *record) ForgetRequests() {
 	r.oldest = 0
 }
 
-// isProbe reports whether a Client has sent a request on its own behalf. Tests count the requests of their programs.
+// isProbe reports whether r is a probe that a Client sent on its own behalf. Probes are not
+// recorded, because tests want to count only the requests that their own code makes.
 func isProbe(r *http.Request) bool { return r.Header.Get(agentconn.ProbeHeader) != "" }
 
-// remember reads a request's body and keeps the request. What is written to the writer that it gives is noted with it.
+// recordRequest adds a request and its body to the record. It returns a writer that wraps w and
+// records the response.
 func (r *record) recordRequest(w http.ResponseWriter, from *http.Request) *recorder {
 	var body []byte
 	if from.Body != nil && from.Body != http.NoBody {
@@ -161,7 +165,7 @@ func (r *record) recordRequest(w http.ResponseWriter, from *http.Request) *recor
 	return &recorder{wrappedWriter{w}, &r.mu, request}
 }
 
-// recorder notes a response in the record of its request.
+// A recorder is an http.ResponseWriter that stores the outcome of a response in its Request.
 type recorder struct {
 	wrappedWriter
 	mu      *sync.Mutex
@@ -169,7 +173,9 @@ type recorder struct {
 }
 
 func (r *recorder) WriteHeader(status int) {
-	if status == http.StatusNotFound && r.Header().Get("Vary") == "" { // A fault's 404 stands for the agent's. Without this, it is taken for a proxy's.
+	if status == http.StatusNotFound && r.Header().Get("Vary") == "" {
+		// An injected 404 should look as if it came from the agent. Without the Vary header, a
+		// Client would attribute it to a proxy.
 		r.Header().Set("Vary", "Accept-Encoding")
 	}
 	r.recordResponse(status, nil)
@@ -181,7 +187,8 @@ func (r *recorder) Write(p []byte) (int, error) {
 	return r.ResponseWriter.Write(p)
 }
 
-// note keeps the first status, and the begin of a body that says what failed.
+// recordResponse stores the status code if none has been stored yet. For an error response, it also
+// stores the start of the body.
 func (r *recorder) recordResponse(status int, body []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -193,8 +200,8 @@ func (r *recorder) recordResponse(status int, body []byte) {
 	}
 }
 
-// end notes that a response has ended, and whether it was complete. Package http sends the headers of one without a body
-// when the handler returns.
+// end records that the handler has finished, and whether the response was complete. If a handler
+// returns without writing anything, net/http sends status 200, so end records that status.
 func (r *recorder) end(complete bool) {
 	if complete {
 		r.recordResponse(http.StatusOK, nil)
@@ -205,7 +212,7 @@ func (r *recorder) end(complete bool) {
 	r.request.partial = true
 }
 
-// fault notes that the request met a fault.
+// markFault records that a fault was applied to the request.
 func (r *recorder) markFault() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,14 +10,15 @@ import (
 	"sync"
 )
 
-// recordings are responses of real servers: one to /v1/agent/self for each recorded version, and constants.json with
-// others, which are the same for all versions. The agents put their own values into them.
+// recordings holds responses of real servers, which the simulated agents use as templates. There is
+// one response to /v1/agent/self for each recorded version. The file constants.json has the other
+// responses, which are shared by all versions.
 //
 //go:generate go run recorded/generate.go
 //go:embed recorded/*.json
 var recordings embed.FS
 
-// recorded reads a file of recordings.
+// recorded reads the named file from recordings, and returns its top-level JSON fields.
 func recorded(name string) (parts map[string]json.RawMessage) {
 	err := json.Unmarshal(must(recordings.ReadFile("recorded/"+name+".json")), &parts)
 	return must(parts, err)
@@ -27,7 +28,7 @@ var constants = sync.OnceValue(func() map[string]json.RawMessage { return record
 
 func constant(name string) json.RawMessage { return constants()[name] }
 
-// selves are the recorded responses to /v1/agent/self, by version.
+// selfRecordings returns the recorded responses to /v1/agent/self, keyed by version.
 var selfRecordings = sync.OnceValue(func() map[string]map[string]json.RawMessage {
 	all := map[string]map[string]json.RawMessage{}
 	for _, file := range must(recordings.ReadDir("recorded")) {
@@ -38,8 +39,10 @@ var selfRecordings = sync.OnceValue(func() map[string]map[string]json.RawMessage
 	return all
 })
 
-// selfOf returns a part of the response of a version. If it was not recorded, that is the response of another version of its
-// series, such as 1.9, or else of the last recorded one before it. The first versions of a series have most of what its last one has.
+// recordedSelf returns one top-level field of a version's response to /v1/agent/self. If that
+// version was not recorded, it uses a recording from the same series, such as 1.9, because releases
+// within a series differ little. Failing that, it uses the latest earlier recording, or else the
+// oldest one.
 func recordedSelf(version, part string) (out object) {
 	byAge := func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) }
 	isOfSeries := func(recorded string) bool {
@@ -53,12 +56,14 @@ func recordedSelf(version, part string) (out object) {
 		}
 	}
 	decoder := json.NewDecoder(bytes.NewReader(selfRecordings()[use][part]))
-	decoder.UseNumber() // 80.0 stays 80.0
+	// Keep numbers exactly as they were recorded, so that 80.0 does not become 80.
+	decoder.UseNumber()
 	err := decoder.Decode(&out)
 	return must(out, err)
 }
 
-// numbersOf are the three numbers of a version, without what is after them, such as -beta.1 or +ent.
+// versionNumbers returns the major, minor and patch numbers of a version. It ignores suffixes such
+// as -beta.1 and +ent.
 func versionNumbers(version string) (numbers []int) {
 	version, _, _ = strings.Cut(version, "+")
 	version, _, _ = strings.Cut(version, "-")

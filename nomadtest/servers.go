@@ -13,7 +13,9 @@ import (
 	"time"
 )
 
-// upstream returns the first server in a client's list that it can connect to, or nil.
+// upstream returns the server that handles the agent's RPCs. For a server, that is the agent
+// itself. For a client agent, it is the first reachable server in its list, or nil if there is
+// none.
 func (a *machine) upstream() *machine {
 	if a.server {
 		return a
@@ -26,23 +28,26 @@ func (a *machine) upstream() *machine {
 	return nil
 }
 
-// registerClients notes which clients have registered with a server. It is called before a server can be lost.
+// registerClients marks every client agent that can reach a server as registered. Call it before
+// making a server unreachable, because a client agent that has lost its servers responds
+// differently from one that never had any.
 func registerClients() {
 	for _, a := range registry {
 		a.hasRegistered = a.hasRegistered || a.client && a.running && a.upstream() != nil
 	}
 }
 
-// worksFor reports whether a client is connected to a server of the pool.
+// isConnectedTo reports whether a client agent is connected to a server in p.
 func (a *machine) isConnectedTo(p *pool) bool {
 	server := a.upstream()
 	return server != nil && server.pool == p
 }
 
-// firstHeartbeat is the time of the first heartbeat of an agent in both modes with real delays.
+// firstHeartbeat is the delay before the first heartbeat of an agent that is both server and
+// client. It applies only with RealDelays.
 const firstHeartbeat = 15 * time.Second
 
-// registered reports whether a client has had its first heartbeat.
+// hadFirstHeartbeat reports whether a client agent is past the delay before its first heartbeat.
 func (a *machine) hadFirstHeartbeat() bool {
 	return !a.server || !a.realDelays || time.Since(a.started) > firstHeartbeat
 }
@@ -50,13 +55,15 @@ func (a *machine) hadFirstHeartbeat() bool {
 // heartbeatInterval is the interval at which a client renews its list of servers.
 const heartbeatInterval = 15 * time.Second
 
-// now returns the agent's time.
+// now returns the current time on the agent's clock, which this package's tests can advance.
 func (a *machine) now() time.Time { return time.Now().Add(a.clockOffset) }
 
-// heartbeat renews a client's list of servers if the heartbeat is due.
+// heartbeat renews a client agent's list of servers if a heartbeat is due.
 //
-// Without real delays it is also due when the list has changed. A region without a leader sends no list. Before its
-// first heartbeat, an agent in both modes has its own address twice: from the configuration and from its server.
+// Without RealDelays, the list is also renewed as soon as the region's servers have changed. It is
+// never renewed while the region has no leader. Before its first heartbeat, an agent that is both
+// server and client lists its own address twice: once from its configuration and once from its
+// server.
 func (a *machine) heartbeat() {
 	if !a.client || !a.running {
 		return
@@ -85,8 +92,8 @@ func (a *machine) heartbeat() {
 	}
 }
 
-// setServers replaces a client's list of servers by the reachable servers at addresses. It returns an error if none is
-// reachable.
+// setServers replaces a client agent's list of servers with those addresses at which a server is
+// reachable. If there are none, it keeps the list and returns an error.
 func (a *machine) setServers(addresses []string) error {
 	var reachable, problems []string
 	for _, address := range addresses {
@@ -126,13 +133,14 @@ func (a *machine) setServers(addresses []string) error {
 	if len(reachable) == 0 {
 		return multiError(problems)
 	}
-	a.heartbeat() // so that it does not replace the new list before the next heartbeat
+	// Run any overdue heartbeat first. Otherwise it would overwrite the new list right away.
+	a.heartbeat()
 	a.servers = reachable
 	return nil
 }
 
-// join merges a server's pool with the pools of the servers at addresses. It returns the number of servers that it joined,
-// and the agent's message if there are none.
+// join merges a server's pool with the pools of the servers at addresses. It returns the number of
+// servers that it joined. If that is zero, it also returns the error message for the response.
 func (a *machine) join(addresses []string) (joined int, problem string) {
 	var problems []string
 	for _, address := range addresses {
@@ -158,7 +166,8 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		case !a.pool.keyring.shares(other.pool.keyring):
 			problems = append(problems, fmt.Sprintf("%s to join %s: %s", verb, resolved, keyMismatch(a.pool.keyring, other.pool.keyring)))
 		case a.pool.conflict(other.pool) != "":
-			// Not Nomad's message: of two real servers with one name, one would be isolated.
+			// Nomad has no such error. If two real servers had the same name, one of them would end
+			// up isolated.
 			problems = append(problems, fmt.Sprintf("%s to join %s: both pools have a server %s", verb, resolved, a.pool.conflict(other.pool)))
 		default:
 			joined++
@@ -169,12 +178,13 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		return 0, multiError(problems).Error()
 	}
 	if m := a.member(); m != nil && m.isRunning() {
-		m.status = alive // a join refutes the status leaving
+		// By joining, the server refutes the claim that it is leaving.
+		m.status = alive
 	}
 	return joined, ""
 }
 
-// mismatch returns the error message of a server that cannot decrypt another server's gossip.
+// keyMismatch returns the error message of a server that cannot decrypt another server's gossip.
 func keyMismatch(mine, theirs keyring) string {
 	switch {
 	case theirs.primary == "":
@@ -186,9 +196,10 @@ func keyMismatch(mine, theirs keyring) string {
 	}
 }
 
-// resolveSerf returns the host:port for an address of join.
+// resolveSerf converts an address from a join request to the form host:port.
 //
-// The address may have the form NAME/ADDRESS; the name is ignored. The default port is the agent's own.
+// The address may have the form NAME/ADDRESS, in which case the name is ignored. The port defaults
+// to the agent's own gossip port.
 func (a *machine) resolveSerf(address string) (string, error) {
 	if name, rest, ok := strings.Cut(address, "/"); ok {
 		if name == "" {
@@ -219,9 +230,9 @@ func (a *machine) resolveSerf(address string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// noSuchHost returns the message of a resolver for an unknown name.
-//
-// Names are never looked up. The message for an invalid name does not include a DNS server.
+// noSuchHost returns the error message that Go's resolver gives for an unknown host. No name is
+// ever actually looked up. As with the real resolver, the message mentions a DNS server only if
+// host is a valid domain name.
 func noSuchHost(host string) string {
 	if !domainName.MatchString(host) {
 		return fmt.Sprintf("lookup %s: no such host", host)
@@ -231,7 +242,7 @@ func noSuchHost(host string) string {
 
 var domainName = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 
-// multiError formats several errors as Nomad's agents do, one a line.
+// A multiError formats a list of errors as Nomad does, with one error per line.
 type multiError []string
 
 func (e multiError) Error() string {
@@ -242,7 +253,8 @@ func (e multiError) Error() string {
 	return fmt.Sprintf("%d error%s occurred:\n\t* %s\n\n", len(e), plural, strings.Join(e, "\n\t* "))
 }
 
-// nodes returns the nodes of a region, by ID. Stopped nodes remain in the list.
+// nodes updates the status of a region's nodes and returns them, sorted by ID. Nodes that have
+// stopped remain in the list.
 func (p *pool) nodes(region string) []node {
 	r := p.raft(region)
 	for _, a := range registry {
@@ -269,7 +281,7 @@ func (p *pool) nodes(region string) []node {
 	return nodes
 }
 
-// lastChange returns the index of a response about nodes.
+// maxModifyIndex returns the index of the latest change to any of the nodes.
 func maxModifyIndex(nodes []node) (index int) {
 	for _, n := range nodes {
 		index = max(index, n.modify)

@@ -1,6 +1,7 @@
 //go:build ignore
 
-// This program writes the files beside it: what a server of each recorded version responded to /v1/agent/self.
+// This program generates the VERSION.json files in its directory. Each file holds the response of a
+// real server of that version to /v1/agent/self.
 package main
 
 import (
