@@ -6,14 +6,15 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// clients are the clients of a cluster's agents, with the authority that makes their certificates once one is needed.
+// clients tracks the API clients that a cluster has created, so that it can close them. It also
+// holds the cluster's CA, which is created on first use.
 type clients struct {
 	authority func() *authority
 
-	mu     sync.Mutex
-	issued *authority // once authority was called
-	made   []*nomad.Client
-	closed bool
+	mu      sync.Mutex
+	issued  *authority // nil until authority has been called
+	created []*nomad.Client
+	closed  bool
 }
 
 func newClients() *clients {
@@ -28,8 +29,8 @@ func newClients() *clients {
 	return c
 }
 
-// of returns a new client of an agent.
-func (c *clients) of(agent *identity, opts []nomad.Option) *nomad.Client {
+// create returns a new API client for agent.
+func (c *clients) create(agent *identity, opts []nomad.Option) *nomad.Client {
 	c.mustBeOpen()
 	var ca *authority
 	if agent.tls {
@@ -38,12 +39,13 @@ func (c *clients) of(agent *identity, opts []nomad.Option) *nomad.Client {
 	client := must(agent.newClient(ca, opts))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.made = append(c.made, client)
+	c.created = append(c.created, client)
 	return client
 }
 
-// mustBeOpen panics after close, because close could no longer release new resources.
-func (c *clients) mustBeOpen() { demand(!c.isClosed(), "the cluster is closed") }
+// mustBeOpen panics if close has been called, because nothing would release a resource that is
+// created after that.
+func (c *clients) mustBeOpen() { panicUnless(!c.isClosed(), "the cluster is closed") }
 
 func (c *clients) isClosed() bool {
 	c.mu.Lock()
@@ -51,12 +53,15 @@ func (c *clients) isClosed() bool {
 	return c.closed
 }
 
-// close refuses further clients, and returns a function that closes those that there are.
+// close prevents the creation of more clients. It returns a function that closes the existing
+// clients and removes the CA's files.
 func (c *clients) close() (finish func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	made, issued := c.made, c.issued
-	c.made, c.closed = nil, true
+	made := c.created
+	issued := c.issued
+	c.created = nil
+	c.closed = true
 	return func() {
 		for _, client := range made {
 			client.Close()

@@ -11,34 +11,35 @@ import (
 	"time"
 )
 
-// Fault handles a request in place of the agent. next calls the next fault that applies or, after the last one, the
-// agent itself. A fault may call it with another request or another writer.
+// A Fault intercepts a request to an agent. It can respond itself, or call next to pass the request
+// on to the next fault that applies and finally to the agent. It may pass a different request or
+// writer to next.
 //
-// A panic in a fault ends the program, as a panic in the test itself does. A panic with http.ErrAbortHandler closes the
-// connection.
+// A panic in a fault crashes the program, just like a panic in the test itself. The exception is a
+// panic with http.ErrAbortHandler, which only closes the connection.
 type Fault func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc)
 
-// Injection is a fault that was injected into an agent.
+// An Injection is a fault that has been injected into an agent.
 type Injection struct {
-	among     *faults
+	owner     *faults
 	fault     Fault
 	endpoints []string
-	left      int           // remaining requests, -1 for no limit
-	lasts     time.Duration // 0 for no limit
-	until     time.Time     // zero for no limit
-	share     float64       // of the matching requests, 0 to 1
-	due       float64       // fraction of a hit carried over from earlier requests
+	remaining int           // number of requests left to affect; -1 means no limit
+	duration  time.Duration // how long the fault lasts; 0 means no limit
+	until     time.Time     // when the fault ends; the zero time means never
+	share     float64       // fraction of the matching requests to affect, up to 1
+	carry     float64       // fraction of a hit carried over from earlier requests
 	hits      int
 }
 
 // FaultOption limits the requests that a fault applies to.
 type FaultOption func(*Injection)
 
-// On limits a fault to endpoints.
+// On limits a fault to the given endpoints.
 //
-// An endpoint is a path below /v1/agent/, such as "members" or "keyring/list", or a whole path, such as
-// "/v1/status/leader". A path that ends in a slash matches everything below it: "pprof/". On panics for an endpoint
-// below /v1/agent/ that no agent has.
+// An endpoint is either a path relative to /v1/agent/, such as "members" or "keyring/list", or an
+// absolute path, such as "/v1/status/leader". A path that ends in a slash, such as "pprof/",
+// matches everything below it. On panics if a path below /v1/agent/ is not a known endpoint.
 func On(endpoints ...string) FaultOption {
 	for _, endpoint := range endpoints {
 		checkEndpoint(endpoint)
@@ -46,7 +47,8 @@ func On(endpoints ...string) FaultOption {
 	return func(i *Injection) { i.endpoints = append(i.endpoints, endpoints...) }
 }
 
-// checkEndpoint panics for an unknown endpoint below /v1/agent/. It accepts any other whole path.
+// checkEndpoint panics if endpoint is an unknown path below /v1/agent/. It accepts any other
+// absolute path.
 func checkEndpoint(endpoint string) {
 	name := strings.TrimPrefix(endpoint, endpointPrefix)
 	if strings.HasPrefix(name, "/") {
@@ -62,47 +64,48 @@ func checkEndpoint(endpoint string) {
 
 // Times limits a fault to the next n requests that it applies to. It panics if n is less than 1.
 func Times(n int) FaultOption {
-	demand(n >= 1, "Times(%d): want 1 or more", n)
-	return func(i *Injection) { i.left = n }
+	panicUnless(n >= 1, "Times(%d): want 1 or more", n)
+	return func(i *Injection) { i.remaining = n }
 }
 
-// For ends a fault after d, measured from Inject.
+// For ends a fault once d has passed since the call to Inject.
 func For(d time.Duration) FaultOption {
-	demand(d > 0, "For(%v): want more than 0", d)
-	return func(i *Injection) { i.lasts = d }
+	panicUnless(d > 0, "For(%v): want more than 0", d)
+	return func(i *Injection) { i.duration = d }
 }
 
-// Share applies a fault to a share of the requests, evenly spread.
+// Share applies a fault to the given fraction of the requests, spread evenly.
 //
-// With 0.25, the fault applies to every fourth request, beginning with the fourth.
+// For example, Share(0.25) applies the fault to every fourth request, starting with the fourth.
 func Share(share float64) FaultOption {
-	demand(share > 0 && share <= 1, "Share(%v): want more than 0, and at most 1", share)
+	panicUnless(share > 0 && share <= 1, "Share(%v): want more than 0, and at most 1", share)
 	return func(i *Injection) { i.share = share }
 }
 
-// faults are those that were injected into an agent.
+// faults holds the faults that have been injected into an agent.
 type faults struct {
 	mu         sync.Mutex
-	injections []*Injection // copied on write
+	injections []*Injection // replaced on every change, never modified in place
 }
 
-// Inject adds a fault to the agent. Without options the fault applies to every request until it is removed. Inject
-// panics if the fault is nil.
+// Inject adds a fault to the agent. Without options the fault applies to every request until it is
+// removed. Inject panics if the fault is nil.
 //
-// If several faults apply to a request, the first one injected runs first. Delay, Drip, ResetAfter, Truncate and
-// StallAfter pass the request on to the next fault. The others respond themselves, so later faults neither run nor
-// count the request.
+// If several faults apply to a request, the first one injected runs first. Delay, Drip, ResetAfter,
+// Truncate and StallAfter pass the request on to the next fault. The others respond themselves, so
+// later faults neither run nor count the request.
 //
-// The probes that a Client sends by itself meet only faults without Times and Share, and are not counted.
+// The probes that a Client sends on its own behalf are affected only by faults without Times and
+// Share, and Hits does not count them.
 func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
-	demand(f != nil, "Inject: the fault is nil")
-	i := &Injection{among: all, fault: f, left: -1, share: 1}
+	panicUnless(f != nil, "Inject: the fault is nil")
+	i := &Injection{owner: all, fault: f, remaining: -1, share: 1}
 	for n, opt := range opts {
-		demand(opt != nil, "Inject: option %d is nil", n+1)
+		panicUnless(opt != nil, "Inject: option %d is nil", n+1)
 		opt(i)
 	}
-	if i.lasts > 0 {
-		i.until = time.Now().Add(i.lasts)
+	if i.duration > 0 {
+		i.until = time.Now().Add(i.duration)
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -110,26 +113,27 @@ func (all *faults) Inject(f Fault, opts ...FaultOption) *Injection {
 	return i
 }
 
-// Remove removes the fault from the agent. It does not affect requests that are already being handled.
+// Remove removes the fault from the agent. It does not affect requests that are already being
+// handled.
 func (i *Injection) Remove() {
-	i.among.mu.Lock()
-	defer i.among.mu.Unlock()
-	i.among.injections = slices.DeleteFunc(slices.Clone(i.among.injections), func(other *Injection) bool { return other == i })
+	i.owner.mu.Lock()
+	defer i.owner.mu.Unlock()
+	i.owner.injections = slices.DeleteFunc(slices.Clone(i.owner.injections), func(other *Injection) bool { return other == i })
 }
 
-// Format prints how many requests the fault was applied to, for every verb.
+// Format prints the number of requests that the fault was applied to, regardless of the verb.
 func (i *Injection) Format(f fmt.State, _ rune) {
 	fmt.Fprintf(f, "nomadtest.Injection(%d hits)", i.Hits())
 }
 
 // Hits returns how many requests the fault was applied to.
 func (i *Injection) Hits() int {
-	i.among.mu.Lock()
-	defer i.among.mu.Unlock()
+	i.owner.mu.Lock()
+	defer i.owner.mu.Unlock()
 	return i.hits
 }
 
-// isInjectedFor reports whether a fault names the path of a request.
+// isInjectedFor reports whether a fault was injected with an On option that matches path.
 func (all *faults) isInjectedFor(path string) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -138,20 +142,23 @@ func (all *faults) isInjectedFor(path string) bool {
 
 // hit reports whether the fault applies to a request, and counts it if so.
 func (i *Injection) hit(r *http.Request) bool {
-	isOver := i.left == 0 || !i.until.IsZero() && !time.Now().Before(i.until)
+	isOver := i.remaining == 0 || !i.until.IsZero() && !time.Now().Before(i.until)
 	if isOver || !i.appliesTo(r.URL.Path) {
 		return false
 	}
 	if isProbe(r) {
-		return i.left < 0 && i.share == 1 // it meets only the faults that all requests meet
+		// Only faults that affect every request apply to a probe, so that probes do not use up the
+		// hits meant for the test's own requests.
+		return i.remaining < 0 && i.share == 1
 	}
-	i.due += i.share
-	if i.due < 1-1e-9 { // ten times 0.1 is slightly less than 1
+	i.carry += i.share
+	// Allow for rounding errors: adding 0.1 ten times gives slightly less than 1.
+	if i.carry < 1-1e-9 {
 		return false
 	}
-	i.due--
+	i.carry--
 	i.hits++
-	i.left = max(i.left-1, -1)
+	i.remaining = max(i.remaining-1, -1)
 	return true
 }
 
@@ -180,28 +187,29 @@ func (all *faults) applyNext(injections []*Injection, w http.ResponseWriter, r *
 		next(w, r)
 		return
 	}
-	if r, ok := w.(*recorder); ok { // no earlier fault has wrapped the writer
-		r.fault()
+	if r, ok := w.(*recorder); ok {
+		// If an earlier fault has wrapped the writer, the request is already marked.
+		r.markFault()
 	}
 	injections[at].fault(w, r, func(w http.ResponseWriter, r *http.Request) { all.applyNext(injections[at+1:], w, r, next) })
 }
 
 // Delay delays the response by d.
 func Delay(d time.Duration) Fault {
-	demand(d >= 0, "Delay(%v): want 0 or more", d)
+	panicUnless(d >= 0, "Delay(%v): want 0 or more", d)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 		pause(r, d)
 		next(w, r)
 	}
 }
 
-// Status responds with a status and a body. The content type is JSON for 200 and plain text otherwise. So an agent can
-// have a test's own data:
+// Status responds with the given status code and body. The content type is JSON for status 200 and
+// plain text otherwise. A test can use it to make an agent return its own data:
 //
 //	jobs := `[{"ID": "web", "Status": "running"}]`
 //	agent.Inject(nomadtest.Status(200, jobs), nomadtest.On("/v1/jobs"))
 func Status(status int, body string) Fault {
-	demand(status >= 200 && status <= 599, "Status(%d): want 200 to 599", status)
+	panicUnless(status >= 200 && status <= 599, "Status(%d): want 200 to 599", status)
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 		contentType := "text/plain; charset=utf-8"
 		if status == http.StatusOK {
@@ -213,7 +221,7 @@ func Status(status int, body string) Fault {
 	}
 }
 
-// Redirect responds with 307 and a location.
+// Redirect responds with status 307 and the given location.
 func Redirect(location string) Fault {
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 		w.Header().Set("Location", location)
@@ -256,7 +264,8 @@ func Stall() Fault {
 	return func(_ http.ResponseWriter, r *http.Request, _ http.HandlerFunc) { stall(nil, r) }
 }
 
-// StallAfter sends the headers and n bytes of the body, then nothing until the client gives up or the agent stops.
+// StallAfter sends the headers and n bytes of the body, and then stalls until the client gives up
+// or the agent stops.
 //
 // If the body has no more than n bytes, its last byte is not sent.
 func StallAfter(n int) Fault { return cut("StallAfter", n, stall) }
@@ -268,14 +277,14 @@ func stall(_ http.ResponseWriter, r *http.Request) {
 
 // Drip sends the body n bytes at a time, with a pause after each chunk.
 func Drip(n int, every time.Duration) Fault {
-	demand(n >= 1 && every >= 0, "Drip(%d, %v): want 1 byte or more, and 0 or more", n, every)
+	panicUnless(n >= 1 && every >= 0, "Drip(%d, %v): want 1 byte or more, and 0 or more", n, every)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-		next(&dripper{through: through{w}, r: r, n: n, every: every}, r)
+		next(&dripper{wrappedWriter: wrappedWriter{w}, r: r, n: n, every: every}, r)
 	}
 }
 
 type dripper struct {
-	through
+	wrappedWriter
 	r     *http.Request
 	n     int
 	every time.Duration
@@ -294,11 +303,12 @@ func (d *dripper) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// cut passes on the headers and n bytes of the body, and then calls end, which does not return.
+// cut returns a Fault that sends the headers and the first n bytes of the body, and then calls end,
+// which must not return.
 func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault {
-	demand(n >= 0, "%s(%d): want 0 or more", name, n)
+	panicUnless(n >= 0, "%s(%d): want 0 or more", name, n)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-		c := &cutter{through: through{w}, left: n, end: func() {
+		c := &cutter{wrappedWriter: wrappedWriter{w}, remaining: n, end: func() {
 			http.NewResponseController(w).Flush()
 			end(w, r)
 		}}
@@ -307,17 +317,18 @@ func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault
 	}
 }
 
-// cutter holds back the last byte written to it, so that a response is never complete.
+// A cutter is a writer that cuts a response short. It always holds back the last byte written to
+// it, so that even a body below the limit stays incomplete.
 type cutter struct {
-	through
-	left int
-	held []byte
-	over bool
-	end  func()
+	wrappedWriter
+	remaining int
+	held      []byte
+	finished  bool
+	end       func()
 }
 
 func (c *cutter) Write(p []byte) (int, error) {
-	if c.over {
+	if c.finished {
 		return 0, net.ErrClosed
 	}
 	if len(p) == 0 {
@@ -326,23 +337,23 @@ func (c *cutter) Write(p []byte) (int, error) {
 	given := append(c.held, p...)
 	c.held = slices.Clone(given[len(given)-1:])
 	given = given[:len(given)-1]
-	if len(given) >= c.left {
-		c.ResponseWriter.Write(given[:c.left])
+	if len(given) >= c.remaining {
+		c.ResponseWriter.Write(given[:c.remaining])
 		c.finish()
 	}
-	c.left -= len(given)
+	c.remaining -= len(given)
 	c.ResponseWriter.Write(given)
 	return len(p), nil
 }
 
 func (c *cutter) finish() {
-	if !c.over {
-		c.over = true
+	if !c.finished {
+		c.finished = true
 		c.end()
 	}
 }
 
-// reset closes the connection of a response with a TCP reset.
+// reset closes the connection behind w with a TCP reset, and aborts the handler.
 func reset(w http.ResponseWriter) {
 	if conn := hijack(w); conn != nil {
 		if t, ok := conn.(*tls.Conn); ok {

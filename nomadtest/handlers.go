@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Agents write the keys of an object in alphabetical order, as package json does.
-
+// memberJSON is the JSON form of a member. Its fields are in alphabetical order, because agents
+// write the keys in that order.
 type memberJSON struct {
 	Addr                                  *string
 	DelegateCur, DelegateMax, DelegateMin int
@@ -22,7 +22,7 @@ type memberJSON struct {
 	Tags                                  map[string]string
 }
 
-// roleHealth is the health of an agent as a server or as a client.
+// A roleHealth is the health of an agent in one role, either server or client.
 type roleHealth struct {
 	OK      bool   `json:"ok"`
 	Message string `json:"message"`
@@ -36,7 +36,7 @@ func (a *machine) serveMembers(r *http.Request) (any, error) {
 		a.heartbeat()
 	}
 	return callServer(a, func(server *machine) (any, error) {
-		if err := a.authorize(r, remoteCheck, nodeRead); err != nil {
+		if err := a.authorize(r, denied403, nodeRead); err != nil {
 			return nil, err
 		}
 		members := []memberJSON{}
@@ -47,10 +47,12 @@ func (a *machine) serveMembers(r *http.Request) (any, error) {
 	})
 }
 
-// json returns a member as an agent reports it. An agent never reports itself as leaving.
+// json returns the member as observer reports it. A running agent always reports itself as alive,
+// even if the others see it as leaving.
 func (m *member) json(observer *machine) memberJSON {
-	addr, status := "127.0.0.1", m.status
-	if m.agent == observer && m.present() {
+	addr := "127.0.0.1"
+	status := m.status
+	if m.agent == observer && m.isRunning() {
 		status = alive
 	}
 	return memberJSON{
@@ -61,7 +63,7 @@ func (m *member) json(observer *machine) memberJSON {
 
 func (a *machine) serveServers(r *http.Request) (any, error) {
 	if !isWrite(r) {
-		if err := a.authorize(r, local, agentRead); err != nil {
+		if err := a.authorize(r, rpcError500, agentRead); err != nil {
 			return nil, err
 		}
 		a.heartbeat()
@@ -69,13 +71,13 @@ func (a *machine) serveServers(r *http.Request) (any, error) {
 	}
 	addresses := r.URL.Query()["address"]
 	if len(addresses) == 0 {
-		return nil, refusef(400, "missing server address")
+		return nil, errorf(400, "missing server address")
 	}
-	if err := a.authorize(r, local, agentWrite); err != nil {
+	if err := a.authorize(r, rpcError500, agentWrite); err != nil {
 		return nil, err
 	}
 	if err := a.setServers(addresses); err != nil {
-		return nil, refusef(400, "%s", err)
+		return nil, errorf(400, "%s", err)
 	}
 	return nil, nil
 }
@@ -83,7 +85,7 @@ func (a *machine) serveServers(r *http.Request) (any, error) {
 func (a *machine) serveJoin(r *http.Request) (any, error) {
 	addresses := r.URL.Query()["address"]
 	if len(addresses) == 0 {
-		return nil, refusef(400, "missing address to join")
+		return nil, errorf(400, "missing address to join")
 	}
 	joined, problem := a.join(addresses)
 	out := object{"error": problem, "num_joined": joined}
@@ -100,13 +102,13 @@ func (a *machine) serveForceLeave(r *http.Request) (any, error) {
 	query := r.URL.Query()
 	node := query.Get("node")
 	if node == "" {
-		return nil, refusef(400, "missing node to force leave")
+		return nil, errorf(400, "missing node to force leave")
 	}
 	prune := false
 	if query.Get("prune") != "" {
 		var err error
 		if prune, err = strconv.ParseBool(query.Get("prune")); err != nil {
-			return nil, refusef(400, "invalid prune value")
+			return nil, errorf(400, "invalid prune value")
 		}
 	}
 	a.pool.forceLeave(node, prune)
@@ -121,7 +123,7 @@ func (a *machine) serveReload(r *http.Request) (any, error) {
 // leaderWait is how long a real server waits for a leader before it reports that there is none.
 const leaderWait = 5 * time.Second
 
-// streamHealth handles health. It is called without the lock.
+// streamHealth handles /v1/agent/health. It is called without mu held.
 func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	roles, err := a.health(r)
 	for until := time.Now().Add(leaderWait); a.realDelays && roles["server"].Message == noLeader && time.Now().Before(until); {
@@ -131,10 +133,11 @@ func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	healthy := map[string]map[string]any{} // with its keys in another order
+	// Agents order the keys differently in a healthy response, so that one is built from maps.
+	healthy := map[string]map[string]any{}
 	for role, h := range roles {
 		if !h.OK {
-			return refusef(500, "%s", must(json.Marshal(roles)))
+			return errorf(500, "%s", must(json.Marshal(roles)))
 		}
 		healthy[role] = map[string]any{"message": h.Message, "ok": true}
 	}
@@ -142,7 +145,8 @@ func (a *machine) streamHealth(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// health returns the current health of the agent in its roles, or in those that the request is about.
+// health returns the agent's health for each role that the request names in the parameter "type".
+// By default it covers all roles that the agent has.
 func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -162,7 +166,7 @@ func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
 		case role == "client":
 			roles[role] = roleHealth{true, "ok"}
 		default:
-			leader, err := callServer(a, func(server *machine) (string, error) { return consistently(server, q, leaderAddress) })
+			leader, err := callServer(a, func(server *machine) (string, error) { return callLeader(server, q, leaderAddress) })
 			if err != nil {
 				roles[role] = roleHealth{false, err.Error()}
 			} else if leader == "" {
@@ -175,7 +179,8 @@ func (a *machine) health(r *http.Request) (map[string]roleHealth, error) {
 	return roles, nil
 }
 
-// leaderAddress returns the RPC address of the leader of a server's region, or an empty string.
+// leaderAddress returns the RPC address of the leader of the server's region, or the empty string
+// if there is no leader.
 func leaderAddress(server *machine) (string, error) {
 	if leader := server.pool.leader(server.region); leader != nil {
 		return leader.rpcAddr(), nil
@@ -184,11 +189,11 @@ func leaderAddress(server *machine) (string, error) {
 }
 
 func (a *machine) serveLeader(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) { return leaderAddress(server) })
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) { return leaderAddress(server) })
 }
 
 func (a *machine) servePeers(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		peers := []string{}
 		for _, m := range server.pool.voters(server.region) {
 			peers = append(peers, m.agent.rpcAddr())
@@ -201,39 +206,40 @@ func (a *machine) serveRegions(r *http.Request) (any, error) {
 	if _, err := a.parse(r); err != nil {
 		return nil, err
 	}
-	return callServer(a, func(server *machine) (any, error) { return regions(slices.Values(server.pool.up())), nil })
+	return callServer(a, func(server *machine) (any, error) { return regions(slices.Values(server.pool.runningMembers())), nil })
 }
 
-// streamHost handles host. It is called without the lock.
+// streamHost handles /v1/agent/host. It is called without mu held.
 func (a *machine) streamHost(w http.ResponseWriter, r *http.Request) error {
-	var complaint error
-	result, err := a.decide(func(a *machine, r *http.Request) (any, error) { return a.host(r, &complaint) }, r)
-	writeRefusal(w, complaint)
+	var queryErr error
+	result, err := a.callLocked(func(a *machine, r *http.Request) (any, error) { return a.host(r, &queryErr) }, r)
+	writeResponseError(w, queryErr)
 	if err == nil {
 		writeJSON(w, r, result)
 	}
 	return err
 }
 
-func (a *machine) host(r *http.Request, complaint *error) (any, error) {
-	if err := a.mayDebug(); err != nil {
+func (a *machine) host(r *http.Request, queryErr *error) (any, error) {
+	if err := a.checkDebugAllowed(); err != nil {
 		return nil, err
 	}
 	values := r.URL.Query()
-	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), each: (*machine).mayDebug}
+	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), check: (*machine).checkDebugAllowed}
 	switch {
 	case to.server != "" && to.node != "":
-		return nil, refusef(400, "Can only forward to either client node or server")
+		return nil, errorf(400, "Can only forward to either client node or server")
 	case to.server == "" && to.node == "":
 		return constant("host"), nil
 	}
 	q, err := a.parse(r)
-	to.region, *complaint = q.region, err
+	to.region = q.region
+	*queryErr = err
 	answer := func(id string) any { return object{"AgentID": id, "HostData": constant("host")} }
 	if a.isLocalNode(to.node) || a.isLocalNode(to.server) {
 		return answer(a.node), nil
 	}
-	found, err := callServer(a, func(server *machine) (*machine, error) { return server.reach(to) })
+	found, err := callServer(a, func(server *machine) (*machine, error) { return server.findTarget(to) })
 	if err != nil {
 		return nil, err
 	}
@@ -259,15 +265,18 @@ type schedulersConfigJSON struct {
 func (a *machine) serveSchedulers(*http.Request) (any, error) {
 	schedulers := []object{}
 	leader := a.pool.leader(a.region)
-	paused := 0 // a leader pauses three quarters of its workers
+	// A leader pauses three quarters of its workers.
+	paused := 0
 	if leader == a && a.workers.count > 1 {
 		paused = 3 * a.workers.count / 4
 	}
 	for i := range a.workers.count {
-		status, workload := "Started", "WaitingToDequeue"
+		status := "Started"
+		workload := "WaitingToDequeue"
 		switch {
 		case i < paused:
-			status, workload = "Paused", "Paused"
+			status = "Paused"
+			workload = "Paused"
 		case leader == nil:
 			workload = "Backoff"
 		}
@@ -283,25 +292,27 @@ func (a *machine) serveSchedulersConfig(r *http.Request) (any, error) {
 	if isWrite(r) {
 		var change schedulersConfigJSON
 		if err := decodeBody(r, &change, "api.AgentSchedulerWorkerConfigRequest"); err != nil {
-			return nil, refusef(400, "Invalid request: %v", err)
+			return nil, errorf(400, "Invalid request: %v", err)
 		}
 		unknown := slices.ContainsFunc(change.EnabledSchedulers, func(name string) bool {
 			return !slices.Contains(newWorkers().enabled, name)
 		})
 		tooMany := change.NumSchedulers > cpuCount && a.atLeast(1, 10)
 		if change.NumSchedulers < 0 || tooMany || unknown || !slices.Contains(change.EnabledSchedulers, "_core") {
-			return nil, refusef(400, "Invalid request")
+			return nil, errorf(400, "Invalid request")
 		}
 		a.setWorkers(workers{change.NumSchedulers, change.EnabledSchedulers})
 	}
 	return schedulersConfigJSON{a.workers.enabled, a.workers.count, a.fullName()}, nil
 }
 
-// setWorkers changes the scheduler workers as agents do, odd as it is: a list that is the beginning of the old one, in
-// alphabetical order, changes nothing, and one that goes on where the old one ends breaks the connection.
+// setWorkers changes the scheduler workers, and reproduces a quirk of real agents. If the number of
+// workers stays the same, they compare the sorted lists of schedulers. A new list that is a prefix
+// of the old one is ignored, and a new list that extends the old one breaks the connection.
 func (a *machine) setWorkers(change workers) {
 	if change.count == a.workers.count {
-		before, after := slices.Sorted(slices.Values(a.workers.enabled)), slices.Sorted(slices.Values(change.enabled))
+		before := slices.Sorted(slices.Values(a.workers.enabled))
+		after := slices.Sorted(slices.Values(change.enabled))
 		same := min(len(before), len(after))
 		switch {
 		case !slices.Equal(before[:same], after[:same]):
@@ -314,33 +325,35 @@ func (a *machine) setWorkers(change workers) {
 	a.workers = change
 }
 
-// gossipLimit is the maximum size of a gossip message. gossipOverhead is the approximate size of a message without the
-// key.
-const gossipLimit, gossipOverhead = 1024, 160
+const (
+	gossipLimit    = 1024 // maximum size of a gossip message, in bytes
+	gossipOverhead = 160  // approximate size of a keyring message without its key
+)
 
-// keyringOperations are the endpoints below keyring/.
+// keyringOperations lists the endpoints below /v1/agent/keyring/.
 var keyringOperations = []string{"list", "install", "use", "remove"}
 
 func (a *machine) serveKeyring(r *http.Request) (any, error) {
 	op := strings.TrimPrefix(r.URL.Path, endpointPrefix+keyringPrefix)
 	if !slices.Contains(keyringOperations, op) {
-		return nil, refusef(404, "resource not found")
+		return nil, errorf(404, "resource not found")
 	}
 	var body struct{ Key string }
 	if op != "list" {
 		if err := decodeBody(r, &body, "structs.KeyringRequest"); err != nil {
-			return nil, refusef(400, "%v", err)
+			return nil, errorf(400, "%v", err)
 		}
 		raw, err := base64.StdEncoding.DecodeString(body.Key)
 		if err != nil {
 			return nil, err
 		}
 		if len(raw)+gossipOverhead > gossipLimit {
-			return nil, refusef(500, "query exceeds limit of %d bytes", gossipLimit)
+			return nil, errorf(500, "query exceeds limit of %d bytes", gossipLimit)
 		}
-		body.Key = base64.StdEncoding.EncodeToString(raw) // it may have line breaks
+		// Encode the key again to remove any line breaks, which the decoder accepts.
+		body.Key = base64.StdEncoding.EncodeToString(raw)
 	}
-	nodes := len(a.pool.up())
+	nodes := len(a.pool.runningMembers())
 	keys := map[string]int{}
 	a.pool.queries++
 	ring := &a.pool.keyring
@@ -370,7 +383,7 @@ func (a *machine) serveKeyring(r *http.Request) (any, error) {
 		ring.keys = slices.Delete(slices.Clone(ring.keys), known, known+1)
 	}
 	if failed > 0 {
-		return nil, refusef(500, "%d/%d nodes reported failure", failed, nodes)
+		return nil, errorf(500, "%d/%d nodes reported failure", failed, nodes)
 	}
 	return object{"Keys": keys, "Messages": object{}, "NumNodes": nodes}, nil
 }

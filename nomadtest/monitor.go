@@ -14,16 +14,16 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// heartbeat is the interval of heartbeats in a log stream.
-const heartbeat = time.Second
+// logHeartbeatInterval is the time between heartbeats in a log stream.
+const logHeartbeatInterval = time.Second
 
-// frames writes a log stream, in frames or plain.
-type frames struct {
+// A logWriter writes a log stream, either as JSON frames or as plain text.
+type logWriter struct {
 	w     http.ResponseWriter
 	plain bool
 }
 
-func (f frames) begin() {
+func (f logWriter) begin() {
 	contentType := "application/json"
 	if f.plain {
 		contentType = "text/plain"
@@ -34,8 +34,9 @@ func (f frames) begin() {
 // frameSize is the maximum size of a frame's data.
 const frameSize = 1024
 
-// write sends a piece of a log: plain, or in frames with their offset in the piece.
-func (f frames) write(text string) error {
+// write sends text to the client. Unless the stream is plain, the text is split into frames, each
+// of which carries its offset within text.
+func (f logWriter) write(text string) error {
 	var err error
 	if f.plain {
 		_, err = f.w.Write([]byte(text))
@@ -53,7 +54,7 @@ func (f frames) write(text string) error {
 	return err
 }
 
-func (f frames) beat() error {
+func (f logWriter) heartbeat() error {
 	if f.plain {
 		return nil
 	}
@@ -62,15 +63,15 @@ func (f frames) beat() error {
 	return err
 }
 
-// streamMonitor handles monitor. It is called without the lock.
+// streamMonitor handles /v1/agent/monitor. It is called without mu held.
 func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
-		return refusef(400, "nomadtest: a real agent ends when it is asked for its log over a WebSocket")
+		return errorf(400, "nomadtest: a real agent ends when it is asked for its log over a WebSocket")
 	}
 	query := r.URL.Query()
 	level := cmp.Or(strings.ToLower(strings.TrimSpace(query.Get("log_level"))), "info")
 	if !isLevel(level) {
-		return refusef(400, "Unknown log level: %s", query.Get("log_level"))
+		return errorf(400, "Unknown log level: %s", query.Get("log_level"))
 	}
 	asJSON, err := boolOf(query.Get("log_json"), "Unknown option for log json")
 	plain, err2 := boolOf(query.Get("plain"), "Unknown option for plain")
@@ -81,7 +82,7 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	if query.Get("server_id") != "" && query.Get("node_id") != "" {
 		return errTwoTargets
 	}
-	out := frames{w, plain}
+	out := logWriter{w, plain}
 	out.begin()
 	target, _, err := a.streamTarget(w, r)
 	if err != nil {
@@ -90,14 +91,14 @@ func (a *machine) streamMonitor(w http.ResponseWriter, r *http.Request) error {
 	return a.stream(out, r, target, nomad.LogLevel(level), asJSON)
 }
 
-// stream sends the target's new log entries.
-func (a *machine) stream(out frames, r *http.Request, target *machine, level nomad.LogLevel, asJSON bool) error {
+// stream sends the new log entries of target until the request ends or target stops.
+func (a *machine) stream(out logWriter, r *http.Request, target *machine, level nomad.LogLevel, asJSON bool) error {
 	mu.Lock()
 	listener, stop := target.subscribe()
 	mu.Unlock()
 	defer stop()
 	if !a.realDelays {
-		if out.beat() != nil {
+		if out.heartbeat() != nil {
 			return nil
 		}
 	}
@@ -106,15 +107,15 @@ func (a *machine) stream(out frames, r *http.Request, target *machine, level nom
 			return ""
 		}
 		if asJSON {
-			return e.object()
+			return e.jsonLine()
 		}
 		return e.text()
 	})
 }
 
-// follow sends entries and heartbeats until the request ends.
-func (f frames) follow(r *http.Request, l *listener, text func(entry) string) error {
-	ticker := time.NewTicker(heartbeat)
+// follow sends entries and heartbeats until the request ends or the listener is closed.
+func (f logWriter) follow(r *http.Request, l *listener, text func(entry) string) error {
+	ticker := time.NewTicker(logHeartbeatInterval)
 	defer ticker.Stop()
 	var err error
 	for err == nil {
@@ -124,7 +125,8 @@ func (f frames) follow(r *http.Request, l *listener, text func(entry) string) er
 				return nil
 			}
 			piece := text(e)
-			for range len(l.entries) { // send the queued entries together
+			// Send all queued entries in a single write.
+			for range len(l.entries) {
 				piece += text(<-l.entries)
 			}
 			if piece != "" {
@@ -134,7 +136,7 @@ func (f frames) follow(r *http.Request, l *listener, text func(entry) string) er
 			if dropped := l.dropped.Swap(0); dropped > 0 {
 				err = f.write(fmt.Sprintf("[WARN] Monitor dropped %d logs during monitor request\n", dropped))
 			} else {
-				err = f.beat()
+				err = f.heartbeat()
 			}
 		case <-r.Context().Done():
 			return nil
@@ -143,7 +145,7 @@ func (f frames) follow(r *http.Request, l *listener, text func(entry) string) er
 	return nil
 }
 
-// streamExport handles monitor/export. It is called without the lock.
+// streamExport handles /v1/agent/monitor/export. It is called without mu held.
 func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	onDisk, err := boolFrom(query, "on_disk", "Unknown value for on-disk")
@@ -156,35 +158,38 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	since, err := time.ParseDuration(cmp.Or(query.Get("logs_since"), "72h"))
 	switch {
 	case err != nil:
-		return refusef(400, "Unknown value for logs-since: %v", err)
+		return errorf(400, "Unknown value for logs-since: %v", err)
 	case query.Get("node_id") != "" && query.Get("server_id") != "":
 		return errTwoTargets
 	case onDisk && service != "":
-		return refusef(400, "Cannot target journald and nomad log file simultaneously")
+		return errorf(400, "Cannot target journald and nomad log file simultaneously")
 	case !onDisk && service == "":
-		return refusef(400, "Either -service-name or -on-disk must be set")
+		return errorf(400, "Either -service-name or -on-disk must be set")
 	case onDisk && follow:
-		return refusef(400, "Cannot follow log file")
+		return errorf(400, "Cannot follow log file")
 	case service != "":
 		if err := checkService(service); err != nil {
 			return err
 		}
 	}
-	out := frames{w, plain}
+	out := logWriter{w, plain}
 	out.begin()
-	target, passedOn, err := a.streamTarget(w, r)
+	target, forwarded, err := a.streamTarget(w, r)
 	if err != nil {
 		return err
 	}
-	if passedOn {
-		// Servers forward this to another server as a request for monitor.
+	if forwarded {
+		// When a real server forwards an export to another server, it sends it as an ordinary
+		// monitor request.
 		return a.stream(out, r, target, nomad.LevelInfo, false)
 	}
 	if !target.atLeast(1, 10, 4) {
-		return nil // it does not know the request, and the agent that forwarded it does not say so
+		// The target is too old to support exports, and the forwarding agent does not report that
+		// as an error.
+		return nil
 	}
 	if onDisk && target.logFile == "" {
-		return refusef(400, "No nomad log file defined")
+		return errorf(400, "No nomad log file defined")
 	}
 	mu.Lock()
 	history := slices.Clone(target.history)
@@ -201,7 +206,8 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	if !onDisk && !sent && !follow {
-		out.write("-- No entries --\n") // as journalctl prints it
+		// This is what journalctl prints if it finds nothing.
+		out.write("-- No entries --\n")
 	}
 	if follow {
 		return out.follow(r, listener, func(e entry) string { return e.text() })
@@ -209,66 +215,71 @@ func (a *machine) streamExport(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// unitName matches the name of a systemd unit without its suffix, maybe with the name of an instance.
+// unitName matches the name of a systemd unit without its suffix. The name may include an instance,
+// as in nomad@server.
 var unitName = regexp.MustCompile(`^[\w\\-]*(@[\w\\-]+)?$`)
 
 var unitSuffixes = []string{
 	"automount", "device", "mount", "path", "scope", "service", "slice", "socket", "swap", "target", "timer",
 }
 
-// checkService returns the error response to a service_name that is no unit of systemd, or not Nomad's.
+// checkService returns an error response unless service is a valid systemd unit name that contains
+// "nomad".
 func checkService(service string) error {
-	name, suffix := service, "service"
+	name := service
+	suffix := "service"
 	if dot := strings.LastIndexByte(service, '.'); dot >= 0 {
-		name, suffix = strings.ReplaceAll(service[:dot], ".", ""), service[dot+1:]
+		name = strings.ReplaceAll(service[:dot], ".", "")
+		suffix = service[dot+1:]
 	}
 	switch {
 	case len(service) > 255:
-		return refusef(422, "service name too long")
+		return errorf(422, "service name too long")
 	case !strings.Contains(service, "nomad"):
-		return refusef(422, "service name must include 'nomad")
+		return errorf(422, "service name must include 'nomad")
 	case !slices.Contains(unitSuffixes, suffix):
-		return refusef(422, "invalid suffix")
+		return errorf(422, "invalid suffix")
 	case !unitName.MatchString(name):
-		return refusef(422, "%s does not meet systemd conventions", name)
+		return errorf(422, "%s does not meet systemd conventions", name)
 	}
 	return nil
 }
 
-// streamTarget returns the agent whose log a request is for, after a check of its token.
+// streamTarget checks the request's token, and returns the agent whose log was requested. forwarded
+// reports whether one server passed the request on to another.
 //
-// An agent in client mode ignores server_id and streams its own log. passedOn reports whether one server forwarded the
-// request to another.
-func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *machine, passedOn bool, err error) {
-	q, complaint := a.parse(r)
-	writeRefusal(w, complaint)
+// A client agent ignores server_id and streams its own log.
+func (a *machine) streamTarget(w http.ResponseWriter, r *http.Request) (found *machine, forwarded bool, err error) {
+	q, queryErr := a.parse(r)
+	writeResponseError(w, queryErr)
 	mu.Lock()
 	defer mu.Unlock()
-	if err := a.authorize(r, streamed, agentRead); err != nil {
+	if err := a.authorize(r, emptyStream200, agentRead); err != nil {
 		return nil, false, err
 	}
 	values := r.URL.Query()
-	id, name := values.Get("node_id"), values.Get("server_id")
+	id := values.Get("node_id")
+	name := values.Get("server_id")
 	if a.isLocalNode(id) || id == "" && !a.server {
 		return a, false, nil
 	}
 	server := a
 	if !a.server {
 		if server = a.upstream(); server == nil {
-			return nil, false, refusef(500, "%s", strings.TrimPrefix(a.noUpstream().Error(), "rpc error: failed to get conn: "))
+			return nil, false, errorf(500, "%s", strings.TrimPrefix(a.noUpstream().Error(), "rpc error: failed to get conn: "))
 		}
 	}
 	switch {
 	case id != "":
 		node, _, err := server.findNode(id)
-		if f, ok := errors.AsType[*refusal](err); ok {
-			return nil, false, refusef(500, "RPC Error:: %d,%s", f.status, f.text)
+		if f, ok := errors.AsType[*responseError](err); ok {
+			return nil, false, errorf(500, "RPC Error:: %d,%s", f.status, f.text)
 		}
 		return node, false, err
 	case name != "":
 		other, err := server.serverNamed(name, q.region)
 		if err != nil {
-			return nil, false, refusef(400, "%s", err)
+			return nil, false, errorf(400, "%s", err)
 		}
 		return other, other != server, nil
 	}

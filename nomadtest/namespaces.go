@@ -16,23 +16,28 @@ func (l *eventLog) namespaceNames() []string {
 	return names
 }
 
-// namespaceDocuments returns the namespaces as agents send them, by name, and the index of their list.
+// namespaceDocuments returns the JSON form of each namespace, keyed by name, and the Raft index of
+// the latest change to the list.
 func (l *eventLog) namespaceDocuments() (documents map[string]any, index int) {
-	documents, index = map[string]any{defaultNamespace: constant("namespace")}, firstIndex
+	documents = map[string]any{defaultNamespace: constant("namespace")}
+	index = firstIndex
 	for _, n := range l.namespaces {
-		documents[n.name], index = n, int(n.index)
+		documents[n.name] = n
+		index = int(n.index)
 	}
 	return documents, index
 }
 
-// MarshalJSON encodes a namespace with the same fields as the namespace default.
+// MarshalJSON encodes n, using the recorded default namespace as a template.
 func (n namespace) MarshalJSON() ([]byte, error) {
 	var document object
 	if err := json.Unmarshal(constant("namespace"), &document); err != nil {
 		return nil, err
 	}
-	document["Name"], document["Description"] = n.name, ""
-	document["CreateIndex"], document["ModifyIndex"] = n.index, n.index
+	document["Name"] = n.name
+	document["Description"] = ""
+	document["CreateIndex"] = n.index
+	document["ModifyIndex"] = n.index
 	return json.Marshal(document)
 }
 
@@ -51,5 +56,5 @@ func (a *machine) serveNamespace(r *http.Request) (any, error) {
 	if documents[name] == nil {
 		name = ""
 	}
-	return one(name, documents[name], index, "Namespace not found")(a, r)
+	return namedObject(name, documents[name], index, "Namespace not found")(a, r)
 }

@@ -13,54 +13,60 @@ import (
 	"time"
 )
 
-// Ports are below the ephemeral ranges of operating systems, so that a port is still free when a stopped agent starts
-// again.
-const firstPort, allPorts = 10000, 22000
+// Agents use ports below the ephemeral port ranges of operating systems, so that a stopped agent's
+// port is still free when the agent is restarted.
+const (
+	firstPort = 10000
+	numPorts  = 22000
+)
 
-// taken holds the ports of all agents, including stopped ones. mu guards it.
-var taken = map[int]bool{}
+// takenPorts holds the ports of all agents, including stopped ones. It is guarded by mu.
+var takenPorts = map[int]bool{}
 
-// lastPort is the port that was taken last. Processes that start one after the other begin far apart.
-var lastPort = firstPort + os.Getpid()%allPorts*13597%allPorts
+// lastPort is the most recently taken port. Its initial value depends on the process ID, so that
+// processes with consecutive IDs start far apart in the range.
+var lastPort = firstPort + os.Getpid()%numPorts*13597%numPorts
 
-// takePort returns a port that no other agent of this process has.
+// takePort reserves and returns a port that no other agent in this process is using.
 func takePort() int {
-	for range allPorts {
-		lastPort = firstPort + (lastPort+1-firstPort)%allPorts
-		if !taken[lastPort] {
-			taken[lastPort] = true
+	for range numPorts {
+		lastPort = firstPort + (lastPort+1-firstPort)%numPorts
+		if !takenPorts[lastPort] {
+			takenPorts[lastPort] = true
 			return lastPort
 		}
 	}
-	panic(fmt.Sprintf("nomadtest: no port is left: a process can have %d agents at a time", allPorts/3))
+	panic(fmt.Sprintf("nomadtest: no port is left: a process can have %d agents at a time", numPorts/3))
 }
 
-// connLimit limits the connections from one address as agents do.
+// A connLimit limits the number of connections per client IP, as real agents do.
 type connLimit struct {
-	most int // per address, 0 for no limit
+	maxPerHost int // 0 means no limit
 
 	mu    sync.Mutex
-	conns map[net.Conn]string // remote host of each connection
+	conns map[net.Conn]string // the remote host of each open connection
 	count map[string]int
-	peak  int // maximum of len(conns)
+	peak  int // the highest value that len(conns) has reached
 
 	refused int
 
-	// Token bucket for responses to refused connections: 100 tokens, refilled with 10 a second.
+	// spent and last form a token bucket that limits how many refused connections get a 429
+	// response. It holds refusalBurst tokens and gains refusalsPerSecond tokens each second.
 	spent float64
 	last  time.Time
 }
 
 const (
-	answersHeld   = 100
-	answersPerSec = 10
+	refusalBurst      = 100
+	refusalsPerSecond = 10
 
 	tooMany = "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
 )
 
 // track counts connections and refuses those above the limit.
 //
-// It runs in the goroutine that accepts connections, so that each connection is counted before it is served.
+// It runs in the goroutine that accepts connections, so that each connection is counted before it
+// is served.
 func (l *connLimit) track(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
@@ -84,9 +90,10 @@ func (l *connLimit) add(conn net.Conn) (refused, answer bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.most == 0 || l.count[host] < l.most {
+	if l.maxPerHost == 0 || l.count[host] < l.maxPerHost {
 		if l.conns == nil {
-			l.conns, l.count = map[net.Conn]string{}, map[string]int{}
+			l.conns = map[net.Conn]string{}
+			l.count = map[string]int{}
 		}
 		l.conns[conn] = host
 		l.count[host]++
@@ -95,9 +102,9 @@ func (l *connLimit) add(conn net.Conn) (refused, answer bool) {
 	}
 	l.refused++
 	now := time.Now()
-	l.spent = max(0, l.spent-now.Sub(l.last).Seconds()*answersPerSec)
+	l.spent = max(0, l.spent-now.Sub(l.last).Seconds()*refusalsPerSecond)
 	l.last = now
-	if l.spent+1 > answersHeld {
+	if l.spent+1 > refusalBurst {
 		return true, false
 	}
 	l.spent++
@@ -113,12 +120,13 @@ func (l *connLimit) remove(conn net.Conn) {
 	}
 }
 
-// through is a writer on the way to another one. Like the writers of package http, it is an http.Flusher.
-type through struct{ http.ResponseWriter }
+// A wrappedWriter is embedded by types that wrap an http.ResponseWriter. It makes them implement
+// http.Flusher, as the writers of net/http do.
+type wrappedWriter struct{ http.ResponseWriter }
 
-func (t through) Flush() { http.NewResponseController(t.ResponseWriter).Flush() }
+func (t wrappedWriter) Flush() { http.NewResponseController(t.ResponseWriter).Flush() }
 
-func (t through) Unwrap() http.ResponseWriter { return t.ResponseWriter }
+func (t wrappedWriter) Unwrap() http.ResponseWriter { return t.ResponseWriter }
 
 // pause waits for d. It aborts the handler if the request ends first.
 func pause(r *http.Request, d time.Duration) {
@@ -131,7 +139,7 @@ func pause(r *http.Request, d time.Duration) {
 	}
 }
 
-// hijack takes over the connection of a response. It returns nil if there is none.
+// hijack takes over the connection behind w. It returns nil if w does not support that.
 func hijack(w http.ResponseWriter) net.Conn {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -140,9 +148,10 @@ func hijack(w http.ResponseWriter) net.Conn {
 	return conn
 }
 
-// compressed returns a writer that compresses if the request accepts it, and a function that finishes the response.
+// compressed returns a writer that compresses the response if the request accepts gzip or deflate,
+// and a function to call at the end of the response.
 //
-// It sets Vary: Accept-Encoding, as agents do.
+// Like a real agent, it always sets the header "Vary: Accept-Encoding".
 func compressed(w http.ResponseWriter, r *http.Request) (http.ResponseWriter, func()) {
 	w.Header().Add("Vary", "Accept-Encoding")
 	for encoding := range strings.SplitSeq(r.Header.Get("Accept-Encoding"), ",") {

@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// profileNames are the endpoints below pprof/.
+// profileNames lists the endpoints below /v1/agent/pprof/.
 var profileNames = []string{"allocs", "block", "cmdline", "goroutine", "heap", "mutex", "profile", "threadcreate", "trace"}
 
-// serveProfile handles pprof/ with profiles of the current process. It is called without the lock.
+// serveProfile handles the paths below /v1/agent/pprof/ by profiling the current process. It is
+// called without mu held.
 func (a *machine) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	query := r.URL.Query()
 	name := strings.TrimPrefix(r.URL.Path, endpointPrefix+profilePrefix)
@@ -26,15 +27,16 @@ func (a *machine) serveProfile(w http.ResponseWriter, r *http.Request) error {
 	if query.Get("server_id") != "" && query.Get("node_id") != "" {
 		return errTwoTargets
 	}
-	target, complaint, err := a.profileTarget(r)
-	writeRefusal(w, complaint)
+	target, queryErr, err := a.profileTarget(r)
+	writeResponseError(w, queryErr)
 	if err != nil {
 		return err
 	}
 	return target.profile(w, r, name)
 }
 
-// streamDebug handles /debug/pprof/ as package net/http/pprof does. It needs enable_debug but no token.
+// streamDebug handles /debug/pprof/ as package net/http/pprof does. It needs enable_debug but no
+// token.
 func (a *machine) streamDebug(w http.ResponseWriter, r *http.Request) error {
 	name := strings.TrimPrefix(r.URL.Path, "/debug/pprof/")
 	if name != "" {
@@ -50,7 +52,8 @@ func (a *machine) streamDebug(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// profile writes a profile of the agent.
+// profile responds with the named profile. All simulated agents share one process, so the profile
+// covers that whole process.
 func (a *machine) profile(w http.ResponseWriter, r *http.Request, name string) error {
 	query := r.URL.Query()
 	seconds, _ := strconv.Atoi(query.Get("seconds"))
@@ -62,19 +65,19 @@ func (a *machine) profile(w http.ResponseWriter, r *http.Request, name string) e
 		contentType = "text/plain; charset=utf-8"
 		body.WriteString(strings.Join([]string{"/usr/bin/nomad", "agent", "-config", a.name + ".hcl"}, "\x00"))
 	case "profile":
-		err := cpuTurns.take(r, a, seconds, func() error { return pprof.StartCPUProfile(&body) }, pprof.StopCPUProfile)
+		err := cpuProfiler.record(r, a, seconds, func() error { return pprof.StartCPUProfile(&body) }, pprof.StopCPUProfile)
 		if err != nil {
 			return err
 		}
 	case "trace":
-		err := traceTurns.take(r, a, seconds, func() error { return trace.Start(&body) }, trace.Stop)
+		err := traceProfiler.record(r, a, seconds, func() error { return trace.Start(&body) }, trace.Stop)
 		if err != nil {
 			return err
 		}
 	default:
 		profile := pprof.Lookup(name)
 		if profile == nil {
-			return refusef(404, "Pprof profile not found profile: %s", name)
+			return errorf(404, "Pprof profile not found profile: %s", name)
 		}
 		if query.Get("gc") == "1" {
 			runtime.GC()
@@ -95,14 +98,17 @@ func (a *machine) profile(w http.ResponseWriter, r *http.Request, name string) e
 	return nil
 }
 
-// shortestProfile is how long an agent records after it has waited for its turn.
+// shortestProfile is the minimum time that an agent records for, even if it has spent the requested
+// duration waiting for its turn.
 const shortestProfile = 20 * time.Millisecond
 
-// turns serializes the profiles of agents, which share a process.
+// A profiler makes agents take turns at recording a CPU profile or a trace, because a process can
+// record only one of each at a time.
 //
-// A second profile of the same agent fails at once, as it does in a real agent. Profiles of several agents take as long
-// as in a real cluster: an agent that waits for its turn records less.
-type turns struct {
+// As with a real agent, a second request to the same agent fails at once. Concurrent requests to
+// different agents take about as long as in a real cluster, because the time that an agent waits
+// for its turn is deducted from its recording.
+type profiler struct {
 	turn  chan struct{}
 	inUse string // error message for a second profile of the same agent
 
@@ -111,33 +117,35 @@ type turns struct {
 }
 
 var (
-	cpuTurns   = turns{turn: make(chan struct{}, 1), inUse: "cpu profiling already in use", busy: map[*machine]bool{}}
-	traceTurns = turns{turn: make(chan struct{}, 1), inUse: "execution tracer already enabled", busy: map[*machine]bool{}}
+	cpuProfiler   = profiler{turn: make(chan struct{}, 1), inUse: "cpu profiling already in use", busy: map[*machine]bool{}}
+	traceProfiler = profiler{turn: make(chan struct{}, 1), inUse: "execution tracer already enabled", busy: map[*machine]bool{}}
 )
 
-func (t *turns) take(r *http.Request, a *machine, seconds int, start func() error, stop func()) error {
-	if a.memory { // In a bubble of testing/synctest a recording is a fatal error of the runtime.
-		return refusef(500, "an agent on a network in memory cannot record a CPU profile or trace")
+func (p *profiler) record(r *http.Request, a *machine, seconds int, start func() error, stop func()) error {
+	if a.memory {
+		// The agent may be in a testing/synctest bubble, where recording causes a fatal runtime
+		// error.
+		return errorf(500, "an agent on a network in memory cannot record a CPU profile or trace")
 	}
-	t.mu.Lock()
-	again := t.busy[a]
-	t.busy[a] = true
-	t.mu.Unlock()
+	p.mu.Lock()
+	again := p.busy[a]
+	p.busy[a] = true
+	p.mu.Unlock()
 	if again {
-		return refusef(500, "%s", t.inUse)
+		return errorf(500, "%s", p.inUse)
 	}
 	defer func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.busy, a)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.busy, a)
 	}()
 	began := time.Now()
 	select {
-	case t.turn <- struct{}{}:
+	case p.turn <- struct{}{}:
 	case <-r.Context().Done():
 		panic(http.ErrAbortHandler)
 	}
-	defer func() { <-t.turn }()
+	defer func() { <-p.turn }()
 	if err := start(); err != nil {
 		return err
 	}
@@ -146,27 +154,28 @@ func (t *turns) take(r *http.Request, a *machine, seconds int, start func() erro
 	return nil
 }
 
-// profileTarget returns the agent to profile, after a check of the request's token.
+// profileTarget checks the request's token, and returns the agent to profile. A client agent
+// forwards the request to a server unless node_id names its own node.
 //
-// An agent in client mode forwards a request without node_id to its server. complaint is an error in the query.
-func (a *machine) profileTarget(r *http.Request) (found *machine, complaint, err error) {
+// An invalid query parameter is reported in queryErr, and does not stop the request.
+func (a *machine) profileTarget(r *http.Request) (found *machine, queryErr, err error) {
 	mu.Lock()
 	defer mu.Unlock()
 	values := r.URL.Query()
-	q, complaint := a.parse(r)
+	q, queryErr := a.parse(r)
 	to := destination{node: values.Get("node_id"), server: values.Get("server_id"), region: q.region}
-	how := remoteCheck
+	how := denied403
 	if !a.server && a.isLocalNode(to.node) {
-		how = local
+		how = rpcError500
 	}
 	if err := a.authorize(r, how, agentWrite); err != nil {
-		return nil, complaint, err
+		return nil, queryErr, err
 	}
 	found = a
 	if !a.isLocalNode(to.node) {
-		if found, err = callServer(a, func(server *machine) (*machine, error) { return server.reach(to) }); err != nil {
-			return nil, complaint, err
+		if found, err = callServer(a, func(server *machine) (*machine, error) { return server.findTarget(to) }); err != nil {
+			return nil, queryErr, err
 		}
 	}
-	return found, complaint, found.mayDebug()
+	return found, queryErr, found.checkDebugAllowed()
 }

@@ -8,41 +8,42 @@ import (
 	"time"
 )
 
-// accept returns the error response to a request that an endpoint does not take: for its path, its method, the agent's
-// role or the token.
-func (a *machine) accept(t endpoint, r *http.Request) error {
-	get, write := r.Method == http.MethodGet, isWrite(r)
+// checkRequest returns an error response if the endpoint does not exist, or if it rejects the
+// request because of the method, the agent's role or the token.
+func (a *machine) checkRequest(target endpoint, r *http.Request) error {
+	get := r.Method == http.MethodGet
+	write := isWrite(r)
 	switch {
-	case t.serve == nil && t.stream == nil:
+	case target.serve == nil && target.stream == nil:
 		return errNoEndpoint
-	case t.role == schedulerRole && !a.server:
-		return refusef(400, "Server only endpoint")
-	case t.takes == readsOnly && (write || r.Method == http.MethodDelete):
+	case target.role == schedulerRole && !a.server:
+		return errorf(400, "Server only endpoint")
+	case target.methods == readsOnly && (write || r.Method == http.MethodDelete):
 		return notImitated(r)
-	case t.takes != anyMethod && !(get && t.takes != writes) && !(write && t.takes >= writes):
+	case target.methods != anyMethod && !(get && target.methods != writes) && !(write && target.methods >= writes):
 		return invalidMethod(405)
-	case t.role == serverRole && !a.server, t.role == clientRole && !a.client:
+	case target.role == serverRole && !a.server, target.role == clientRole && !a.client:
 		return invalidMethod(501)
-	case t.need == free:
+	case target.need == noPermission:
 		return nil
-	case t.takes != anyMethod && write:
-		return a.authorize(r, t.how, agentWrite)
+	case target.methods != anyMethod && write:
+		return a.authorize(r, target.how, agentWrite)
 	}
-	return a.authorize(r, t.how, t.need)
+	return a.authorize(r, target.how, target.need)
 }
 
-// authenticate checks the token of a request to the task API on the unix socket. It reports whether the request may continue, and
-// otherwise writes an error response.
+// authenticate checks the token of a request to the task API on the unix socket. It reports whether
+// the request may continue, and otherwise writes an error response.
 //
-// Every request needs a token there, with or without ACLs. The agent has the token checked by a server, and gives the same response to
-// every failure of that call, such as an election.
+// The task API requires a token even if ACLs are disabled. The agent asks a server to check the
+// token, and gives the same response whenever that call fails, for example during an election.
 func (a *machine) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	if _, err := a.parse(r); err != nil {
-		writeRefusal(w, err)
+		writeResponseError(w, err)
 		return false
 	}
 	if tokenOf(r) == "" {
-		writeRefusal(w, refusef(401, "Unauthorized"))
+		writeResponseError(w, errorf(401, "Unauthorized"))
 		return false
 	}
 	status, err := a.awaitRegistered((*machine).whoAmI, r)
@@ -50,21 +51,23 @@ func (a *machine) authenticate(w http.ResponseWriter, r *http.Request) bool {
 	case err == nil && status == allowed:
 		return true
 	case err == nil && status == unknown:
-		writeRefusal(w, refusef(403, "Forbidden"))
+		writeResponseError(w, errorf(403, "Forbidden"))
 	default:
-		writeRefusal(w, refusef(500, "Server error authenticating request\n"))
+		writeResponseError(w, errorf(500, "Server error authenticating request\n"))
 	}
 	return false
 }
 
-// whoAmI returns the tokenStatus of a request, as seen by the leader of the request's region, or by any of its servers for a stale query.
+// whoAmI returns the tokenStatus of the request's token. The token is checked by the leader of the
+// request's region, or by any server of that region for a stale query.
 func (a *machine) whoAmI(r *http.Request) (any, error) {
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		return a.tokenChecker(server).checkToken(r, anyToken), nil
 	})
 }
 
-// mux finds the endpoint of a path, and redirects paths that are not clean. Real agents use the same.
+// mux finds the endpoint for a path, and redirects paths that are not in canonical form. Real
+// agents use an http.ServeMux too.
 var mux = http.NewServeMux()
 
 func init() {
@@ -73,7 +76,8 @@ func init() {
 	}
 }
 
-// route returns the endpoint of a request. For a path that is not clean, that is one which redirects.
+// route returns the endpoint that handles r. If the path is not in canonical form, the returned
+// endpoint redirects the request.
 func (a *machine) route(r *http.Request) endpoint {
 	handler, pattern := mux.Handler(r)
 	found, isClean := handler.(endpoint)
@@ -81,29 +85,30 @@ func (a *machine) route(r *http.Request) endpoint {
 	case !a.has(endpoints[pattern]):
 		return endpoint{}
 	case pattern == "/" && r.URL.Path != "/":
-		return endpoint{serve: (*machine).serveOther, takes: anyMethod}
+		return endpoint{serve: (*machine).serveOther, methods: anyMethod}
 	case !isClean:
 		redirect := func(_ *machine, w http.ResponseWriter, r *http.Request) error {
 			handler.ServeHTTP(w, r)
 			return nil
 		}
-		return endpoint{stream: redirect, takes: anyMethod}
+		return endpoint{stream: redirect, methods: anyMethod}
 	}
 	return found
 }
 
-// serveOther handles all paths for which there is no endpoint. Nomad has none either where others are imitated.
+// serveOther handles the paths that match no endpoint. It responds with 404 if the path cannot
+// exist in Nomad either, and otherwise with an error which says that the path is not simulated.
 func (a *machine) serveOther(r *http.Request) (any, error) {
-	if !strings.HasPrefix(r.URL.Path, "/v1/") || imitated.MatchString(r.URL.Path) {
+	if !strings.HasPrefix(r.URL.Path, "/v1/") || fullySimulated.MatchString(r.URL.Path) {
 		return nil, errNoEndpoint
 	}
 	return nil, notImitated(r)
 }
 
-// imitated matches the paths of all endpoints whose kind is imitated as a whole.
-var imitated = regexp.MustCompile(`^/v1/(agent|status|regions|nodes|node)(/|$)`)
+// fullySimulated matches the parts of the API in which every endpoint of Nomad is simulated.
+var fullySimulated = regexp.MustCompile(`^/v1/(agent|status|regions|nodes|node)(/|$)`)
 
-// logRequest logs a finished request if the log is being streamed.
+// logRequest logs a finished request, but only if someone is streaming the agent's log.
 func (a *machine) logRequest(r *http.Request, began time.Time) {
 	mu.Lock()
 	defer mu.Unlock()
@@ -112,18 +117,19 @@ func (a *machine) logRequest(r *http.Request, began time.Time) {
 	}
 }
 
-// answer writes the agent's own response, without faults.
-func (a *machine) answer(w http.ResponseWriter, r *http.Request) {
+// serveEndpoint routes a request to its endpoint and writes the response. The caller has already
+// applied any injected faults.
+func (a *machine) serveEndpoint(w http.ResponseWriter, r *http.Request) {
 	target := a.route(r)
 	var result any
-	err := a.accept(target, r)
+	err := a.checkRequest(target, r)
 	switch {
 	case err != nil:
 	case target.stream != nil:
 		for err = target.stream(a, w, r); err == errNotRegistered; err = target.stream(a, w, r) {
 			pause(r, pollInterval)
 		}
-		_, end := a.mustRun(r)
+		_, end := a.beginRequest(r)
 		end()
 	case target.serve != nil:
 		result, err = a.awaitRegistered(target.serve, r)
@@ -132,13 +138,13 @@ func (a *machine) answer(w http.ResponseWriter, r *http.Request) {
 		m.writeHeaders(w.Header())
 		result = m.body
 		if m.status != 0 {
-			err = refusef(m.status, "%s", m.message)
+			err = errorf(m.status, "%s", m.message)
 		}
 	}
 	switch {
 	case err == errNoEndpoint:
 		w.WriteHeader(http.StatusNotFound)
-	case err == errEnded:
+	case err == errEmptyStream:
 		w.Header().Set("Content-Type", "application/json")
 	case err != nil:
 		a.writeError(w, err)
@@ -147,7 +153,8 @@ func (a *machine) answer(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// awaitRegistered is like await, but also blocks until an agent in client mode has registered with a server.
+// awaitRegistered is like await, but if the request needs a server, it also blocks until a client
+// agent has registered with one.
 func (a *machine) awaitRegistered(serve handler, r *http.Request) (any, error) {
 	for {
 		result, err := a.await(serve, r)
@@ -158,16 +165,16 @@ func (a *machine) awaitRegistered(serve handler, r *http.Request) (any, error) {
 	}
 }
 
-// await calls a handler and blocks where agents block.
+// await calls serve, and blocks in the cases in which a real agent would.
 //
-// A request with an index waits for newer state or for the wait time of the request. With real delays, a request that
-// needs a leader first waits for one.
+// A blocking query waits until the state is newer than its index, or until its wait time is over.
+// With RealDelays, a request that needs a leader first waits up to leaderWait for one.
 func (a *machine) await(serve handler, r *http.Request) (any, error) {
-	result, err := a.decide(serve, r)
+	result, err := a.callLocked(serve, r)
 	if err != nil && a.realDelays && strings.HasSuffix(err.Error(), noLeader) {
 		for until := time.Now().Add(leaderWait); err != nil && strings.HasSuffix(err.Error(), noLeader) && time.Now().Before(until); {
 			pause(r, leaderWait/100)
-			result, err = a.decide(serve, r)
+			result, err = a.callLocked(serve, r)
 		}
 	}
 	q, invalid := a.parse(r)
@@ -177,10 +184,12 @@ func (a *machine) await(serve handler, r *http.Request) (any, error) {
 	if q.wait <= 0 || q.wait > maxWait {
 		q.wait = maxWait
 	}
-	until := time.Now().Add(q.wait + q.wait/16) // real agents add up to a sixteenth, and a program has to wait for that
+	// Real agents add up to a sixteenth of the wait time as jitter. Always add the maximum, because
+	// programs have to allow for it.
+	until := time.Now().Add(q.wait + q.wait/16)
 	for time.Now().Before(until) {
 		pause(r, min(time.Until(until), pollInterval))
-		result, err = a.decide(serve, r)
+		result, err = a.callLocked(serve, r)
 		if m, ok := result.(withMeta); !ok || err != nil || uint64(m.index) > q.index {
 			break
 		}
@@ -188,17 +197,16 @@ func (a *machine) await(serve handler, r *http.Request) (any, error) {
 	return result, err
 }
 
-// Limits and poll interval of blocking queries.
+// These constants control blocking queries.
 const (
-	maxWait      = 5 * time.Minute // also the default
+	maxWait      = 5 * time.Minute // the default and maximum wait time
 	pollInterval = 50 * time.Millisecond
 )
 
-// mustRun aborts the request if the agent is stopped.
-//
-// Otherwise it returns the request with a context that ends when the agent stops, and a function that releases the
-// context.
-func (a *machine) mustRun(r *http.Request) (*http.Request, func()) {
+// beginRequest counts r as in progress. It returns a copy of r whose context is canceled when the
+// agent stops, and a function to call when the request is done. If the agent is already stopped,
+// beginRequest aborts the request.
+func (a *machine) beginRequest(r *http.Request) (*http.Request, func()) {
 	mu.Lock()
 	defer mu.Unlock()
 	if !a.running {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// serveSelf handles self: the response of a recorded server, with the values of this agent.
+// serveSelf handles /v1/agent/self. The response is a recording from a real server, filled in with
+// this agent's values.
 func (a *machine) serveSelf(*http.Request) (any, error) {
 	if a.config == nil {
 		config, err := encoded(a.configuration(), "")
@@ -26,11 +27,12 @@ func (a *machine) serveSelf(*http.Request) (any, error) {
 	return object{"config": a.config, "member": member, "stats": a.stats()}, nil
 }
 
-// configuration is the recorded configuration, with the agent's own values.
+// configuration returns the recorded configuration, filled in with the agent's own values.
 func (a *machine) configuration() object {
-	config := selfOf(a.version, "config")
+	config := recordedSelf(a.version, "config")
 	set := func(path string, value any) {
-		at, keys := config, strings.Split(path, ".")
+		at := config
+		keys := strings.Split(path, ".")
 		for _, key := range keys[:len(keys)-1] {
 			next, ok := at[key].(object)
 			if !ok {
@@ -43,7 +45,9 @@ func (a *machine) configuration() object {
 	}
 	version, metadata, _ := strings.Cut(a.version, "+")
 	version, prerelease, _ := strings.Cut(version, "-")
-	gossip, file, folder := "127.0.0.1", []string{a.name + ".hcl"}, "/var/lib/nomad/"+a.name
+	gossip := "127.0.0.1"
+	file := []string{a.name + ".hcl"}
+	folder := "/var/lib/nomad/" + a.name
 	if a.server {
 		gossip = a.serfAddr()
 	}
@@ -70,21 +74,21 @@ func (a *machine) configuration() object {
 	return config
 }
 
-// stats are the recorded statistics, with those that change.
+// stats returns the recorded statistics, updated with the agent's current state.
 func (a *machine) stats() object {
-	stats := selfOf(a.version, "stats")
+	stats := recordedSelf(a.version, "stats")
 	maps.Copy(stats["runtime"].(object), object{
 		"arch": runtime.GOARCH, "kernel.name": runtime.GOOS, "version": runtime.Version(), "goroutines": strconv.Itoa(runtime.NumGoroutine()),
 	})
 	if a.server {
-		a.countServer(stats)
+		a.addServerStats(stats)
 	} else {
 		stats = object{"runtime": stats["runtime"]}
 	}
 	if a.client {
 		a.heartbeat()
 		ttl := "0s"
-		if a.registered() {
+		if a.hadFirstHeartbeat() {
 			ttl = "17.5s"
 		}
 		stats["client"] = object{
@@ -95,9 +99,11 @@ func (a *machine) stats() object {
 	return stats
 }
 
-func (a *machine) countServer(stats object) {
+func (a *machine) addServerStats(stats object) {
 	r := a.pool.raft(a.region)
-	leaderAddr, state, contact := "", "Follower", "never"
+	leaderAddr := ""
+	state := "Follower"
+	contact := "never"
 	if len(r.voters) > 0 {
 		state = "Candidate"
 	}
@@ -105,15 +111,20 @@ func (a *machine) countServer(stats object) {
 		contact = time.Since(r.lost).String()
 	}
 	if leader := a.pool.leader(a.region); leader == a {
-		leaderAddr, state, contact = a.rpcAddr(), "Leader", "0"
+		leaderAddr = a.rpcAddr()
+		state = "Leader"
+		contact = "0"
 	} else if leader != nil {
-		leaderAddr, state, contact = leader.rpcAddr(), "Follower", "20ms"
+		leaderAddr = leader.rpcAddr()
+		state = "Follower"
+		contact = "20ms"
 	}
 	var voters []string
 	for _, m := range a.pool.voters(a.region) {
 		voters = append(voters, fmt.Sprintf("{Suffrage:Voter ID:%s Address:%s}", m.agent.id, m.agent.rpcAddr()))
 	}
-	term, index := strconv.Itoa(r.term), strconv.Itoa(r.index)
+	term := strconv.Itoa(r.term)
+	index := strconv.Itoa(r.index)
 	maps.Copy(stats["nomad"].(object), object{
 		"leader": strconv.FormatBool(state == "Leader"), "leader_addr": leaderAddr, "bootstrap": strconv.FormatBool(a.expect == 1),
 		"known_regions": strconv.Itoa(len(regions(maps.Values(a.pool.members)))),

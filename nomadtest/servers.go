@@ -13,7 +13,9 @@ import (
 	"time"
 )
 
-// upstream returns the first server in a client's list that it can connect to, or nil.
+// upstream returns the server that handles the agent's RPCs. For a server, that is the agent
+// itself. For a client agent, it is the first reachable server in its list, or nil if there is
+// none.
 func (a *machine) upstream() *machine {
 	if a.server {
 		return a
@@ -26,42 +28,47 @@ func (a *machine) upstream() *machine {
 	return nil
 }
 
-// registerClients notes which clients have registered with a server. It is called before a server can be lost.
+// registerClients marks every client agent that can reach a server as registered. Call it before
+// making a server unreachable, because a client agent that has lost its servers responds
+// differently from one that never had any.
 func registerClients() {
 	for _, a := range registry {
-		a.hadServer = a.hadServer || a.client && a.running && a.upstream() != nil
+		a.hasRegistered = a.hasRegistered || a.client && a.running && a.upstream() != nil
 	}
 }
 
-// worksFor reports whether a client is connected to a server of the pool.
-func (a *machine) worksFor(p *pool) bool {
+// isConnectedTo reports whether a client agent is connected to a server in p.
+func (a *machine) isConnectedTo(p *pool) bool {
 	server := a.upstream()
 	return server != nil && server.pool == p
 }
 
-// firstHeartbeat is the time of the first heartbeat of an agent in both modes with real delays.
+// firstHeartbeat is the delay before the first heartbeat of an agent that is both server and
+// client. It applies only with RealDelays.
 const firstHeartbeat = 15 * time.Second
 
-// registered reports whether a client has had its first heartbeat.
-func (a *machine) registered() bool {
+// hadFirstHeartbeat reports whether a client agent is past the delay before its first heartbeat.
+func (a *machine) hadFirstHeartbeat() bool {
 	return !a.server || !a.realDelays || time.Since(a.started) > firstHeartbeat
 }
 
 // heartbeatInterval is the interval at which a client renews its list of servers.
 const heartbeatInterval = 15 * time.Second
 
-// now returns the agent's time.
-func (a *machine) now() time.Time { return time.Now().Add(a.ahead) }
+// now returns the current time on the agent's clock, which this package's tests can advance.
+func (a *machine) now() time.Time { return time.Now().Add(a.clockOffset) }
 
-// heartbeat renews a client's list of servers if the heartbeat is due.
+// heartbeat renews a client agent's list of servers if a heartbeat is due.
 //
-// Without real delays it is also due when the list has changed. A region without a leader sends no list. Before its
-// first heartbeat, an agent in both modes has its own address twice: from the configuration and from its server.
+// Without RealDelays, the list is also renewed as soon as the region's servers have changed. It is
+// never renewed while the region has no leader. Before its first heartbeat, an agent that is both
+// server and client lists its own address twice: once from its configuration and once from its
+// server.
 func (a *machine) heartbeat() {
 	if !a.client || !a.running {
 		return
 	}
-	if !a.registered() {
+	if !a.hadFirstHeartbeat() {
 		a.servers = []string{a.rpcAddr(), a.rpcAddr()}
 		return
 	}
@@ -74,33 +81,37 @@ func (a *machine) heartbeat() {
 		renewed = append(renewed, other.rpcAddr())
 	}
 	now := a.now()
-	due := !now.Before(a.nextBeat)
-	if !a.realDelays && !a.slowBeat {
+	due := !now.Before(a.nextHeartbeat)
+	if !a.realDelays && !a.strictHeartbeat {
 		due = due || !slices.Equal(renewed, a.learned)
 	}
 	if due {
-		a.servers, a.learned, a.nextBeat = renewed, renewed, now.Add(heartbeatInterval)
+		a.servers = renewed
+		a.learned = renewed
+		a.nextHeartbeat = now.Add(heartbeatInterval)
 	}
 }
 
-// setServers replaces a client's list of servers by the reachable servers at addresses. It returns an error if none is
-// reachable.
+// setServers replaces a client agent's list of servers with those addresses at which a server is
+// reachable. If there are none, it keeps the list and returns an error.
 func (a *machine) setServers(addresses []string) error {
-	var good, faults []string
+	var reachable, problems []string
 	for _, address := range addresses {
 		host, port, err := net.SplitHostPort(address)
 		if err != nil && strings.Contains(err.Error(), "missing port") {
-			host, port, err = address, "4647", nil
+			host = address
+			port = "4647"
+			err = nil
 		}
 		if err != nil {
-			faults = append(faults, err.Error())
+			problems = append(problems, err.Error())
 			continue
 		}
 		if n, err := strconv.Atoi(port); err != nil {
-			faults = append(faults, fmt.Sprintf("lookup tcp/%s: unknown port", port))
+			problems = append(problems, fmt.Sprintf("lookup tcp/%s: unknown port", port))
 			continue
 		} else if n < 0 || n > 65535 {
-			faults = append(faults, fmt.Sprintf("address %s: invalid port", port))
+			problems = append(problems, fmt.Sprintf("address %s: invalid port", port))
 			continue
 		}
 		if host == "localhost" {
@@ -109,28 +120,29 @@ func (a *machine) setServers(addresses []string) error {
 		resolved := net.JoinHostPort(host, port)
 		switch other := registry[resolved]; {
 		case host != "" && net.ParseIP(host) == nil:
-			faults = append(faults, noSuchHost(host))
+			problems = append(problems, noSuchHost(host))
 		case other != nil && other.server && a.reaches(other) && resolved == other.serfAddr():
-			faults = append(faults, fmt.Sprintf("Server at address %s failed ping: rpc error: EOF", resolved))
+			problems = append(problems, fmt.Sprintf("Server at address %s failed ping: rpc error: EOF", resolved))
 		case other == nil || !other.server || !a.reaches(other) || resolved != other.rpcAddr():
-			faults = append(faults, fmt.Sprintf("Server at address %s failed ping: rpc error: failed to get conn: "+
+			problems = append(problems, fmt.Sprintf("Server at address %s failed ping: rpc error: failed to get conn: "+
 				"dial tcp %s: connect: connection refused", resolved, resolved))
 		default:
-			good = append(good, resolved)
+			reachable = append(reachable, resolved)
 		}
 	}
-	if len(good) == 0 {
-		return multiError(faults)
+	if len(reachable) == 0 {
+		return multiError(problems)
 	}
-	a.heartbeat() // so that it does not replace the new list before the next heartbeat
-	a.servers = good
+	// Run any overdue heartbeat first. Otherwise it would overwrite the new list right away.
+	a.heartbeat()
+	a.servers = reachable
 	return nil
 }
 
-// join merges a server's pool with the pools of the servers at addresses. It returns the number of servers that it joined,
-// and the agent's message if there are none.
+// join merges a server's pool with the pools of the servers at addresses. It returns the number of
+// servers that it joined. If that is zero, it also returns the error message for the response.
 func (a *machine) join(addresses []string) (joined int, problem string) {
-	var faults []string
+	var problems []string
 	for _, address := range addresses {
 		verb := "failed"
 		if !a.atLeast(1, 11, 2) {
@@ -138,7 +150,7 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		}
 		resolved, err := a.resolveSerf(address)
 		if err != nil {
-			faults = append(faults, fmt.Sprintf("%s to resolve %s: %s", verb, address, err))
+			problems = append(problems, fmt.Sprintf("%s to resolve %s: %s", verb, address, err))
 			continue
 		}
 		other := registry[resolved]
@@ -147,31 +159,33 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		}
 		switch {
 		case other != nil && a.reaches(other) && resolved == other.rpcAddr():
-			faults = append(faults, fmt.Sprintf("%s to join %s: read tcp 127.0.0.1:50000->%s: read: connection reset by peer",
+			problems = append(problems, fmt.Sprintf("%s to join %s: read tcp 127.0.0.1:50000->%s: read: connection reset by peer",
 				verb, resolved, resolved))
 		case other == nil || !other.server || !a.reaches(other) || resolved != other.serfAddr():
-			faults = append(faults, fmt.Sprintf("%s to join %s: dial tcp %s: connect: connection refused", verb, resolved, resolved))
+			problems = append(problems, fmt.Sprintf("%s to join %s: dial tcp %s: connect: connection refused", verb, resolved, resolved))
 		case !a.pool.keyring.shares(other.pool.keyring):
-			faults = append(faults, fmt.Sprintf("%s to join %s: %s", verb, resolved, mismatch(a.pool.keyring, other.pool.keyring)))
+			problems = append(problems, fmt.Sprintf("%s to join %s: %s", verb, resolved, keyMismatch(a.pool.keyring, other.pool.keyring)))
 		case a.pool.conflict(other.pool) != "":
-			// Not Nomad's message: of two real servers with one name, one would be isolated.
-			faults = append(faults, fmt.Sprintf("%s to join %s: both pools have a server %s", verb, resolved, a.pool.conflict(other.pool)))
+			// Nomad has no such error. If two real servers had the same name, one of them would end
+			// up isolated.
+			problems = append(problems, fmt.Sprintf("%s to join %s: both pools have a server %s", verb, resolved, a.pool.conflict(other.pool)))
 		default:
 			joined++
-			unite(other.pool, a.pool)
+			mergePools(other.pool, a.pool)
 		}
 	}
 	if joined == 0 {
-		return 0, multiError(faults).Error()
+		return 0, multiError(problems).Error()
 	}
-	if m := a.member(); m != nil && m.present() {
-		m.status = alive // a join refutes the status leaving
+	if m := a.member(); m != nil && m.isRunning() {
+		// By joining, the server refutes the claim that it is leaving.
+		m.status = alive
 	}
 	return joined, ""
 }
 
-// mismatch returns the error message of a server that cannot decrypt another server's gossip.
-func mismatch(mine, theirs keyring) string {
+// keyMismatch returns the error message of a server that cannot decrypt another server's gossip.
+func keyMismatch(mine, theirs keyring) string {
 	switch {
 	case theirs.primary == "":
 		return "encryption is configured but remote state is not encrypted"
@@ -182,9 +196,10 @@ func mismatch(mine, theirs keyring) string {
 	}
 }
 
-// resolveSerf returns the host:port for an address of join.
+// resolveSerf converts an address from a join request to the form host:port.
 //
-// The address may have the form NAME/ADDRESS; the name is ignored. The default port is the agent's own.
+// The address may have the form NAME/ADDRESS, in which case the name is ignored. The port defaults
+// to the agent's own gossip port.
 func (a *machine) resolveSerf(address string) (string, error) {
 	if name, rest, ok := strings.Cut(address, "/"); ok {
 		if name == "" {
@@ -215,9 +230,9 @@ func (a *machine) resolveSerf(address string) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// noSuchHost returns the message of a resolver for an unknown name.
-//
-// Names are never looked up. The message for an invalid name does not include a DNS server.
+// noSuchHost returns the error message that Go's resolver gives for an unknown host. No name is
+// ever actually looked up. As with the real resolver, the message mentions a DNS server only if
+// host is a valid domain name.
 func noSuchHost(host string) string {
 	if !domainName.MatchString(host) {
 		return fmt.Sprintf("lookup %s: no such host", host)
@@ -227,7 +242,7 @@ func noSuchHost(host string) string {
 
 var domainName = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 
-// multiError formats several errors as Nomad's agents do, one a line.
+// A multiError formats a list of errors as Nomad does, with one error per line.
 type multiError []string
 
 func (e multiError) Error() string {
@@ -238,31 +253,36 @@ func (e multiError) Error() string {
 	return fmt.Sprintf("%d error%s occurred:\n\t* %s\n\n", len(e), plural, strings.Join(e, "\n\t* "))
 }
 
-// nodes returns the nodes of a region, by ID. Stopped nodes remain in the list.
+// nodes updates the status of a region's nodes and returns them, sorted by ID. Nodes that have
+// stopped remain in the list.
 func (p *pool) nodes(region string) []node {
 	r := p.raft(region)
 	for _, a := range registry {
-		if _, known := r.nodes[a]; !known && a.client && a.running && a.region == region && a.worksFor(p) {
+		if _, known := r.nodes[a]; !known && a.client && a.running && a.region == region && a.isConnectedTo(p) {
 			r.nodes[a] = node{machine: a}
 		}
 	}
 	nodes := slices.SortedFunc(maps.Values(r.nodes), func(a, b node) int { return cmp.Compare(a.machine.node, b.machine.node) })
 	for i, n := range nodes {
 		status := "down"
-		if n.running && n.worksFor(p) {
+		if n.running && n.isConnectedTo(p) {
 			status = "ready"
 		}
 		if n.status != status || n.runContext != n.machine.runContext {
 			r.index++
-			n.status, n.runContext, n.create, n.modify = status, n.machine.runContext, cmp.Or(n.create, r.index), r.index
-			nodes[i], r.nodes[n.machine] = n, n
+			n.status = status
+			n.runContext = n.machine.runContext
+			n.create = cmp.Or(n.create, r.index)
+			n.modify = r.index
+			nodes[i] = n
+			r.nodes[n.machine] = n
 		}
 	}
 	return nodes
 }
 
-// lastChange returns the index of a response about nodes.
-func lastChange(nodes []node) (index int) {
+// maxModifyIndex returns the index of the latest change to any of the nodes.
+func maxModifyIndex(nodes []node) (index int) {
 	for _, n := range nodes {
 		index = max(index, n.modify)
 	}

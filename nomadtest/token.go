@@ -7,28 +7,31 @@ import (
 	"time"
 )
 
-// serveOwnToken handles acl/token/self, with which programs find out whether a token is valid. It requires no right.
+// serveOwnToken handles /v1/acl/token/self, which programs call to find out whether a token is
+// valid. The endpoint requires no permission.
 func (a *machine) serveOwnToken(r *http.Request) (any, error) {
-	if !a.acls && !a.describesAnyCaller() {
+	if !a.acls && !a.authenticatesOwnToken() {
 		return nil, errNoACLs
 	}
-	return a.readState(r, free, func(server *machine, _ query) (any, error) {
+	return a.readState(r, noPermission, func(server *machine, _ query) (any, error) {
 		token, err := a.tokenChecker(server).describeToken(r)
 		return withMeta{body: token, index: firstIndex, server: server}, err
 	})
 }
 
-// describesAnyCaller reports whether acl/token/self authenticates a request as other endpoints do. Older versions only look up its secret.
-func (a *machine) describesAnyCaller() bool { return a.atLeast(1, 10, 1) }
+// authenticatesOwnToken reports whether /v1/acl/token/self authenticates a request as other
+// endpoints do. Older versions of Nomad only look up the token's secret.
+func (a *machine) authenticatesOwnToken() bool { return a.atLeast(1, 10, 1) }
 
-// describeToken returns the document of a request's token. Its policies are named after its rights, such as agent-read.
+// describeToken returns the JSON object that describes the request's token. The token's policies
+// are named after its rights, such as agent-read.
 func (a *machine) describeToken(r *http.Request) (object, error) {
 	if !a.acls {
 		return tokenDocument("acls-disabled", "", nil), nil
 	}
 	secret := strings.ToLower(tokenOf(r))
 	status := a.checkToken(r, anyToken)
-	if err := a.whyNotDescribed(secret, status); err != nil {
+	if err := a.ownTokenError(secret, status); err != nil {
 		return nil, err
 	}
 	rights, _ := a.rightsOf(secret)
@@ -42,26 +45,28 @@ func (a *machine) describeToken(r *http.Request) (object, error) {
 	return document, nil
 }
 
-// whyNotDescribed returns the error response of acl/token/self to a token, or nil.
-func (a *machine) whyNotDescribed(secret string, status tokenStatus) error {
-	if a.describesAnyCaller() {
+// ownTokenError returns the error with which /v1/acl/token/self rejects a token, or nil if the
+// token is accepted.
+func (a *machine) ownTokenError(secret string, status tokenStatus) error {
+	if a.authenticatesOwnToken() {
 		switch status {
 		case unknown:
 			return errPermission
 		case malformed, expired:
-			return refusef(500, "%s", status.reason())
+			return errorf(500, "%s", status.reason())
 		}
 		return nil
 	}
 	switch {
 	case secret == "":
-		return refusef(500, "acl token lookup failed: missing secret id")
+		return errorf(500, "acl token lookup failed: missing secret id")
 	case status == unknown:
-		return codedf(404, tokenNotFound)
+		return codedErrorf(404, tokenNotFound)
 	case status == malformed:
-		return refusef(500, badUUID)
+		return errorf(500, badUUID)
 	}
-	return nil // also for a token that has expired
+	// Older versions accept even an expired token here.
+	return nil
 }
 
 func tokenDocument(accessor, secret string, rights []string) object {
@@ -73,6 +78,7 @@ func tokenDocument(accessor, secret string, rights []string) object {
 	for _, right := range rights {
 		policies = append(policies, strings.ReplaceAll(right, ":", "-"))
 	}
-	document["Type"], document["Policies"] = "client", policies
+	document["Type"] = "client"
+	document["Policies"] = policies
 	return document
 }

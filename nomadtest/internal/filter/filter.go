@@ -1,4 +1,4 @@
-// Package filter has the filter language of Nomad's lists.
+// Package filter implements the filter expressions that Nomad's list endpoints accept.
 package filter
 
 import (
@@ -12,14 +12,14 @@ import (
 	"strings"
 )
 
-// Parse returns the condition that the filter of a request is.
+// Parse parses a filter expression. An empty expression matches every item.
 func Parse(filter string) (Condition, error) {
 	if filter == "" {
 		return func(object) (bool, error) { return true, nil }, nil
 	}
 	p := &filterParser{tokens: filterToken.FindAllString(filter, -1)}
 	passes := p.or()
-	if p.wrong || len(p.tokens) > 0 || strings.TrimSpace(filterToken.ReplaceAllString(filter, "")) != "" {
+	if p.failed || len(p.tokens) > 0 || strings.TrimSpace(filterToken.ReplaceAllString(filter, "")) != "" {
 		at := len(filter)
 		return nil, fmt.Errorf(`1:%d (%d): no match found, expected: "!=", ".", "==", "[", [ \t\r\n] or [a-zA-Z0-9_/]`, at+1, at)
 	}
@@ -28,7 +28,8 @@ func Parse(filter string) (Condition, error) {
 		if err != nil {
 			return false, err
 		}
-		var fields object // as they are in JSON
+		// Decode the item again, so that the conditions see only JSON types.
+		var fields object
 		if err := json.Unmarshal(encoded, &fields); err != nil {
 			return false, err
 		}
@@ -36,14 +37,15 @@ func Parse(filter string) (Condition, error) {
 	}, nil
 }
 
-// filterParser parses expressions such as
+// A filterParser parses expressions such as
 //
 //	Status == "ready" and not (Meta.rack is empty or NodeClass matches "^gpu")
 //
-// It does not know any and all, which look into lists, nor selectors such as "/Meta/rack".
+// It does not support the operators "any" and "all", or JSON Pointer selectors such as
+// "/Meta/rack".
 type filterParser struct {
 	tokens []string
-	wrong  bool // there was a syntax error
+	failed bool // whether a syntax error has been found
 }
 
 const filterString = "\"[^\"]*\"|`[^`]*`"
@@ -53,35 +55,38 @@ var (
 	filterName  = regexp.MustCompile(filterString + `|[\w/]+`)
 )
 
-// object is an object of JSON.
+// An object is a JSON object.
 type object = map[string]any
 
-// Condition reports whether an item meets a part of the expression.
+// A Condition reports whether an item satisfies an expression or a part of one.
 type Condition func(item object) (bool, error)
 
-// next returns the next token, and accept skips it if it is this one.
+// next consumes and returns the next token. It returns the empty string after a syntax error, and
+// reaching the end of the input counts as one.
 func (p *filterParser) next() (token string) {
-	if p.wrong = p.wrong || len(p.tokens) == 0; !p.wrong {
-		token, p.tokens = p.tokens[0], p.tokens[1:]
+	if p.failed = p.failed || len(p.tokens) == 0; !p.failed {
+		token = p.tokens[0]
+		p.tokens = p.tokens[1:]
 	}
 	return token
 }
 
+// accept consumes the next token if it equals token, and reports whether it did.
 func (p *filterParser) accept(token string) bool {
 	return len(p.tokens) > 0 && p.tokens[0] == token && p.next() == token
 }
 
-func (p *filterParser) or() Condition  { return p.joined("or", p.and) }
-func (p *filterParser) and() Condition { return p.joined("and", p.one) }
+func (p *filterParser) or() Condition  { return p.sequence("or", p.and) }
+func (p *filterParser) and() Condition { return p.sequence("and", p.term) }
 
-// joined parses conditions with a word between them. An item is not asked for more of them than it takes to know the
-// result.
-func (p *filterParser) joined(word string, part func() Condition) Condition {
+// sequence parses one or more conditions that are separated by word, which is "and" or "or". The
+// resulting Condition stops evaluating them as soon as its result is known.
+func (p *filterParser) sequence(word string, part func() Condition) Condition {
 	first := part()
 	if !p.accept(word) {
 		return first
 	}
-	rest := p.joined(word, part)
+	rest := p.sequence(word, part)
 	return func(item object) (bool, error) {
 		if ok, err := first(item); err != nil || ok == (word == "or") {
 			return ok, err
@@ -90,13 +95,13 @@ func (p *filterParser) joined(word string, part func() Condition) Condition {
 	}
 }
 
-func (p *filterParser) one() Condition {
+func (p *filterParser) term() Condition {
 	switch {
 	case p.accept("not"):
-		return not(p.one())
+		return not(p.term())
 	case p.accept("("):
 		inner := p.or()
-		p.wrong = !p.accept(")") || p.wrong
+		p.failed = !p.accept(")") || p.failed
 		return inner
 	}
 	return p.comparison()
@@ -111,7 +116,8 @@ func not(c Condition) Condition {
 
 func (p *filterParser) comparison() Condition {
 	field := p.next()
-	is, negated := p.accept("is"), p.accept("not")
+	is := p.accept("is")
+	negated := p.accept("not")
 	var test func(value any, operand string) (bool, error)
 	operand := ""
 	switch {
@@ -120,22 +126,29 @@ func (p *filterParser) comparison() Condition {
 	case is && p.accept("nil"):
 		test = func(value any, _ string) (bool, error) { return value == nil, nil }
 	case is:
-		p.wrong = true
+		p.failed = true
 	case p.accept("in"):
-		test, field, operand = contains, p.next(), field
+		test = contains
+		operand = field
+		field = p.next()
 	case p.accept("contains"):
-		test, operand = contains, p.next()
+		test = contains
+		operand = p.next()
 	case p.accept("matches"):
-		test, operand = matches, p.next()
+		test = matches
+		operand = p.next()
 	case !negated && p.accept("!="):
-		test, operand, negated = isEqual, p.next(), true
+		test = isEqual
+		operand = p.next()
+		negated = true
 	case !negated && p.accept("=="):
-		test, operand = isEqual, p.next()
+		test = isEqual
+		operand = p.next()
 	default:
-		p.wrong = true
+		p.failed = true
 	}
 	path := filterName.FindAllString(field, -1)
-	p.wrong = p.wrong || len(path) == 0
+	p.failed = p.failed || len(path) == 0
 	found := func(item object) (bool, error) {
 		value, err := lookUp(item, path)
 		if err != nil {
@@ -151,7 +164,8 @@ func (p *filterParser) comparison() Condition {
 
 func unquoted(text string) string { return strings.Trim(text, "\"`") }
 
-// lookUp returns the value of a field, such as Meta.rack. What a map lacks is nil.
+// lookUp returns the value at path, such as Meta.rack. If only the last key of a nested path is
+// missing, the value is nil. Any other missing key is an error.
 func lookUp(item object, path []string) (any, error) {
 	var value any = item
 	for i, name := range path {
