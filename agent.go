@@ -14,11 +14,11 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// Agent has the methods for the endpoints of /v1/agent.
+// Agent provides the methods for the endpoints under /v1/agent.
 //
-// Each method ends with its context, or fails with [context.DeadlineExceeded] after the timeout of
-// [WithTimeout]. If the agent refuses the token, the error is [ErrPermissionDenied]. If the agent
-// cannot be reached, it is [ErrUnavailable].
+// Each method returns when its context ends, or fails with [context.DeadlineExceeded] after the
+// timeout of [WithTimeout]. If the agent refuses the token, the error is [ErrPermissionDenied]. If
+// the agent cannot be reached, it is [ErrUnavailable].
 //
 // # Which agent gets a call
 //
@@ -58,11 +58,11 @@ func (a *Agent) Servers(ctx context.Context) ([]string, error) {
 
 var updateServersEndpoint = &endpoint{name: "UpdateServers", method: http.MethodPut, path: "/v1/agent/servers", role: "client", acl: "agent:write", decode: decodeEmpty}
 
-// UpdateServers replaces the list of servers that a client agent knows. With the next heartbeat, the agent gets the servers of its region
-// again.
+// UpdateServers replaces the list of servers that a client agent knows. At its next heartbeat, the
+// agent receives the list of its region's servers again.
 //
-// An address is host:port, or a host for the default port 4647. The agent drops addresses that it cannot reach. If none is left, the
-// error is ErrInvalidArgument.
+// Each address has the form host:port. The port is optional and defaults to 4647. The agent drops
+// addresses that it cannot reach. If none is left, the error is ErrInvalidArgument.
 //
 // The call goes to the first client agent among the Client's addresses, and does not fail over. It
 // also reaches an agent that has lost all its servers. With ACLs, such an agent accepts only a
@@ -85,16 +85,16 @@ type JoinResult struct {
 	// Joined is the number of IP addresses that were contacted. A host name can have several.
 	Joined int `json:"num_joined"`
 
-	// Warning is a message for operators. Nomad has it since 2.0.4.
+	// Warning is a message for operators. Nomad 2.0.4 and later can send it.
 	Warning string `json:"warning,omitempty"`
 }
 
-// String returns the result in words, such as "joined 2".
+// String returns a summary of the result, such as "joined 2".
 func (r JoinResult) String() string {
 	return strings.TrimSuffix(fmt.Sprintf("joined %d (%s)", r.Joined, show.Line(r.Warning)), " ()")
 }
 
-// joinResponse is the response on the wire.
+// A joinResponse is the JSON document with which an agent responds to a join request.
 type joinResponse struct {
 	NumJoined *int   `json:"num_joined"`
 	Error     string `json:"error"`
@@ -112,13 +112,15 @@ var joinEndpoint = &endpoint{name: "Join", method: http.MethodPut, path: "/v1/ag
 
 // Join makes a server join the gossip pool of the servers at the given addresses.
 //
-// An address is host:port with the port of Serf, or a host for the port that the agent itself uses for Serf. The name of a member can
-// stand before the address, as in server-2.global/10.0.0.2:4648.
+// Each address has the form host:port, with the server's Serf port. The port is optional and
+// defaults to the agent's own Serf port. An address can be prefixed with the member's name, as in
+// server-2.global/10.0.0.2:4648.
 //
-// One address that can be contacted is enough. If there is none, the error is ErrJoinFailed with the reasons.
+// Join succeeds if at least one address can be contacted. Otherwise the error is ErrJoinFailed, and
+// its message gives the reasons.
 //
-// An agent tries each IP address for up to 30 s, so each argument adds 30 s to the timeout. For a host name with several IP
-// addresses, set a longer timeout with WithTimeout.
+// An agent tries each IP address for up to 30 s, so each argument adds 30 s to the timeout. For a
+// host name with several IP addresses, set a longer timeout with WithTimeout.
 //
 // The call goes to the agent in use and fails over, so any of the Client's servers may be the one
 // that joins. To make one particular server join, such as a new one, use a copy of the Client with
@@ -128,7 +130,8 @@ var joinEndpoint = &endpoint{name: "Join", method: http.MethodPut, path: "/v1/ag
 //	// Handle the error.
 //	result, err := one.Agent.Join(ctx, "10.0.0.2:4648")
 //
-// It requires a server (ErrServerOnly). From Nomad 2.1 on it also requires the ACL capability agent:write, and Nomad 2.0.4 warns without it.
+// It requires a server (ErrServerOnly). From Nomad 2.1 on it also requires the ACL capability
+// agent:write, and Nomad 2.0.4 returns a warning if the token lacks it.
 //
 // Endpoint: PUT /v1/agent/join
 func (a *Agent) Join(ctx context.Context, addresses ...string) (*JoinResult, error) {
@@ -136,7 +139,8 @@ func (a *Agent) Join(ctx context.Context, addresses ...string) (*JoinResult, err
 	if err != nil {
 		return nil, err
 	}
-	r, res := a.client.newRequest(joinEndpoint, query), new(joinResponse)
+	r := a.client.newRequest(joinEndpoint, query)
+	res := new(joinResponse)
 	r.call.Wait = time.Duration(len(addresses)) * 30 * time.Second
 	if _, err := a.client.do(ctx, r, res); err != nil {
 		return nil, err
@@ -147,13 +151,15 @@ func (a *Agent) Join(ctx context.Context, addresses ...string) (*JoinResult, err
 	return &JoinResult{Joined: *res.NumJoined, Warning: r.call.Redact(res.Warning)}, nil
 }
 
-// ForceLeaveOption changes what ForceLeave does.
+// A ForceLeaveOption is an optional setting for ForceLeave.
 type ForceLeaveOption struct{ prune bool }
 
-// RemoveFromMembers makes ForceLeave also remove the server from the list of members. Nomad calls it prune.
+// RemoveFromMembers makes ForceLeave also remove the server from the list of members. Nomad calls
+// this pruning.
 //
-// Use it only for servers that never return. If such a server starts again within 5 minutes, Raft adds and removes it each minute. A
-// server that is alive stays out of the list. In both cases, stop the server for 5.5 minutes to get it back.
+// Use it only for servers that will never return. If a pruned server starts again within 5 minutes,
+// it is added to Raft and removed again every minute. A server that is pruned while it is alive
+// stays out of the list. In both cases, stop the server for 5.5 minutes to get it back.
 //
 // Before Nomad 1.6.3 it has no effect, and the server stays in the list with StatusLeft.
 func RemoveFromMembers() ForceLeaveOption { return ForceLeaveOption{prune: true} }
@@ -165,17 +171,19 @@ func Prune() ForceLeaveOption { return RemoveFromMembers() }
 
 var forceLeaveEndpoint = &endpoint{name: "ForceLeave", method: http.MethodPut, path: "/v1/agent/force-leave", role: "server", acl: "agent:write", decode: decodeEmpty}
 
-// ForceLeave marks a failed server as having left the gossip pool, so that Raft stops replicating to it.
+// ForceLeave marks a failed server as having left the gossip pool, so that Raft stops replicating
+// to it.
 //
-// node is the full name of a member in any region, such as server-2.global. Nomad silently ignores a name that it does not know.
+// node is the full name of a member in any region, such as server-2.global. Nomad silently ignores
+// a name that it does not know.
 //
 // Removing a server from Raft needs a leader. In a region that has lost its quorum, ForceLeave
 // returns nil and changes the list of members, but Raft keeps the server and the region stays down.
 // So check [Status.Leader] first, and without a leader follow Nomad's guide to [outage recovery].
 // The leader removes the server shortly after the call, which [Status.Peers] then shows.
 //
-// A server that is alive comes back after a few seconds. A retry could hit a server that has recovered in the meantime: use
-// WithRetries(0) to avoid that.
+// A server that is still alive rejoins after a few seconds. A retry could affect a server that has
+// recovered in the meantime. Use WithRetries(0) to avoid that.
 //
 // The call goes to the agent in use, and fails over to another server.
 //
@@ -186,7 +194,8 @@ var forceLeaveEndpoint = &endpoint{name: "ForceLeave", method: http.MethodPut, p
 // [outage recovery]: https://developer.hashicorp.com/nomad/docs/manage/outage-recovery
 func (a *Agent) ForceLeave(ctx context.Context, node string, opts ...ForceLeaveOption) error {
 	node = strings.TrimSpace(node)
-	if !strings.Contains(node, ".") { // an agent ignores a name that it does not know
+	// An agent would silently ignore a name without a region.
+	if !strings.Contains(node, ".") {
 		return invalidArgument("ForceLeave", "node %q: want name and region, such as server-2.global", node)
 	}
 	query := url.Values{"node": {node}}
@@ -201,10 +210,10 @@ func (a *Agent) ForceLeave(ctx context.Context, node string, opts ...ForceLeaveO
 
 var reloadEndpoint = &endpoint{name: "Reload", method: http.MethodPut, path: "/v1/agent/reload", acl: "agent:write", since: "2.0.3", decode: decodeEmpty}
 
-// Reload makes an agent read its configuration files again, as the signal SIGHUP does. The agent applies settings that can change while it
-// runs, such as the log level and TLS certificates.
+// Reload makes an agent read its configuration files again, as the signal SIGHUP does. The agent
+// applies settings that can change while it runs, such as the log level and TLS certificates.
 //
-// The error reports only some of the settings that the agent cannot use. The agent's log has all of them.
+// The error reports only some of the invalid settings. The agent's log lists all of them.
 //
 // The call goes to the Client's first address, and does not fail over.
 //
@@ -216,26 +225,26 @@ func (a *Agent) Reload(ctx context.Context) error {
 	return err
 }
 
-// Role is a mode of an agent: server or client. An agent can run in both.
+// A Role is a mode in which an agent runs: server or client. An agent can have both roles.
 type Role string
 
-// The roles of agents.
+// These are the roles that an agent can have.
 const (
-	RoleServer Role = "server" // takes part in the gossip pool and in Raft
-	RoleClient Role = "client" // runs the work
+	RoleServer Role = "server" // the agent takes part in the gossip pool and in Raft
+	RoleClient Role = "client" // the agent runs workloads
 )
 
-// Health is the health of an agent in its roles.
+// Health describes the health of an agent in each of its roles.
 type Health struct {
 	// Server and Client are nil for a role that the agent does not have, or that was not requested.
 	Server *RoleHealth `json:"server,omitempty"`
 	Client *RoleHealth `json:"client,omitempty"`
 }
 
-// RoleHealth is the health of an agent in one role.
+// RoleHealth describes the health of an agent in one role.
 type RoleHealth struct {
 	OK      bool   `json:"ok"`
-	Message string `json:"message"` // "ok", or the reason
+	Message string `json:"message"` // "ok", or the reason why the agent is unhealthy
 }
 
 // String returns "healthy", or "unhealthy" and the reason.
@@ -267,7 +276,7 @@ func (h *Health) check() error {
 	return nil
 }
 
-// message returns the reasons.
+// message joins the messages of all unhealthy roles into one string.
 func (h *Health) message() string {
 	var reasons []string
 	if h.Server != nil && !h.Server.OK {
@@ -279,19 +288,21 @@ func (h *Health) message() string {
 	return strings.Join(reasons, "; ")
 }
 
-var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: "/v1/agent/health", unhealthy: http.StatusInternalServerError}
+var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: "/v1/agent/health", unhealthyStatus: http.StatusInternalServerError}
 
-// Health returns whether an agent is healthy in the given roles, or by default in all roles that it has. A server is healthy if its region
-// has a leader. A client is healthy if it knows a server.
+// Health reports whether an agent is healthy in the given roles, or in all of its roles if none are
+// given. A server is healthy if its region has a leader. A client is healthy if it knows a server.
 //
-// If the agent is unhealthy, the error is ErrUnhealthy, and the Health has the reasons. If the reason is that the region has no leader, the
-// error is also ErrNoLeader. The server waits 5 s for a leader before it responds.
+// If the agent is unhealthy, the error is ErrUnhealthy, and the returned Health contains the
+// reasons. If the reason is that the region has no leader, the error is also ErrNoLeader. The
+// server waits 5 s for a leader before it responds.
 //
-// If the agent does not have a role, the error is ErrServerOnly or ErrClientOnly. Health does not wait for an agent that is
-// down, as with FailFast.
+// If the agent does not have a requested role, the error is ErrServerOnly or ErrClientOnly. Like a
+// call with FailFast, Health does not wait for an agent that is down.
 //
-// The call goes to the agent in use and fails over, so a healthy result may come from another agent
-// than the first. To check one particular agent, use a copy of the Client with only its address:
+// The call goes to the agent in use and fails over, so a healthy result may come from an agent
+// other than the first. To check one particular agent, use a copy of the Client with only its
+// address:
 //
 //	one, err := client.With(nomad.WithAddress("10.0.0.5:4646"))
 //	// Handle the error.
@@ -308,8 +319,11 @@ func (a *Agent) Health(ctx context.Context, roles ...Role) (*Health, error) {
 		}
 		query.Add("type", string(role))
 	}
-	r, health := a.client.newRequest(healthEndpoint, query), &requestedHealth{roles: roles}
-	r.call.OwnRegion = true // with one, a server reports whether that region has a leader
+	r := a.client.newRequest(healthEndpoint, query)
+	health := &requestedHealth{roles: roles}
+	// If the request named a region, a server would report whether that region has a leader instead
+	// of its own health.
+	r.call.OwnRegion = true
 	res, err := a.client.do(ctx, r, health)
 	switch {
 	case err != nil:
@@ -328,7 +342,7 @@ func (a *Agent) Health(ctx context.Context, roles ...Role) (*Health, error) {
 	return &health.Health, r.apiError(res.StatusCode, health.message(), kinds...)
 }
 
-// requestedHealth is a Health that must have the requested roles.
+// A requestedHealth is a health response that is valid only if it includes every requested role.
 type requestedHealth struct {
 	Health
 	roles []Role
@@ -341,7 +355,8 @@ func (h *requestedHealth) check() error {
 	return h.Health.check()
 }
 
-// addressQuery makes the query of the methods that take addresses.
+// addressQuery validates the addresses for Join or UpdateServers and returns them as query
+// parameters. call is the name of the method, for use in errors.
 func addressQuery(call string, addresses []string) (url.Values, error) {
 	if len(addresses) == 0 {
 		return nil, invalidArgument(call, "no address: want at least one host:port")
@@ -349,7 +364,8 @@ func addressQuery(call string, addresses []string) (url.Values, error) {
 	query := url.Values{}
 	for _, address := range addresses {
 		address = strings.TrimSpace(address)
-		host := address[strings.LastIndex(address, "/")+1:] // Serf accepts name/host:port too, and a name can have spaces
+		// Serf also accepts name/host:port. The name may contain spaces, so check only the host.
+		host := address[strings.LastIndex(address, "/")+1:]
 		if host == "" || strings.Contains(address, "://") || strings.ContainsFunc(host, unicode.IsSpace) {
 			return nil, invalidArgument(call, "address %q: want host:port or host", address)
 		}
@@ -358,12 +374,14 @@ func addressQuery(call string, addresses []string) (url.Values, error) {
 	return query, nil
 }
 
-// Target selects the agent that a request is about. The zero Target is the agent that receives the request.
+// Target selects the agent that a request is about. The zero Target is the agent that receives the
+// request.
 type Target struct {
 	key, id string
 }
 
-// OnServer selects a server by its full name, such as server-1.global, or by its ID. The name "leader" selects the leader.
+// OnServer selects a server by its full name, such as server-1.global, or by its ID. The name
+// "leader" selects the leader.
 func OnServer(name string) Target { return Target{"server_id", strings.TrimSpace(name)} }
 
 // OnNode selects a client agent by the full ID of its node.
@@ -380,10 +398,10 @@ func (t Target) String() string {
 	return "this agent"
 }
 
-// MarshalText returns what String returns.
+// MarshalText encodes the target as the text that String returns.
 func (t Target) MarshalText() ([]byte, error) { return []byte(t.String()), nil }
 
-// addTo sets the target in a query.
+// addTo adds the query parameter that selects the target. It adds nothing for the zero Target.
 func (t Target) addTo(call string, query url.Values) error {
 	if t.key == "" {
 		return nil

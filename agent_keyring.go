@@ -21,15 +21,16 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// Keyring is what the servers of a gossip pool report about their encryption keys.
+// A Keyring holds what the servers of a gossip pool report about their encryption keys.
 type Keyring struct {
-	// Keys has the number of servers that have each key. Only ListKeys returns it. Use Secret.Reveal to get the text of a key.
+	// Keys maps each key to the number of servers that have it. Only ListKeys sets this field. Use
+	// Secret.Reveal to get the text of a key.
 	Keys map[Secret]int
 
 	// NumNodes is the number of servers in the pool that have not failed.
 	NumNodes int
 
-	// Messages has messages for operators, by the full name of the server that sent them.
+	// Messages holds messages for operators, keyed by the full name of the server that sent them.
 	Messages map[string]string
 }
 
@@ -75,15 +76,17 @@ func (k Keyring) MarshalJSON() ([]byte, error) {
 	}{keys, k.Messages, k.NumNodes})
 }
 
-// gossipKeys finds the keys in messages: 16, 24 or 32 bytes in base64, as they are and in a URL.
-var gossipKeys = func() *regexp.Regexp {
-	const char, end = `(?:[A-Za-z0-9+/]|%2[BF])`, `(?:=|%3D)`
+// gossipKeyPattern matches gossip keys in messages, so that they can be redacted. A key is 16, 24
+// or 32 bytes in base64, and may be URL-encoded.
+var gossipKeyPattern = func() *regexp.Regexp {
+	const char = `(?:[A-Za-z0-9+/]|%2[BF])`
+	const end = `(?:=|%3D)`
 	return regexp.MustCompile(char + `{43}` + end + `|` + char + `{22}` + end + end + `|\b` + char + `{32}\b`)
 }()
 
-// keyringEndpoint describes one of the endpoints of the keyring.
+// keyringEndpoint returns the description of an endpoint under /v1/agent/keyring.
 func keyringEndpoint(name, method, path string) *endpoint {
-	return &endpoint{name: name, method: method, path: "/v1/agent/keyring/" + path, role: "server", acl: "agent:write", secrets: gossipKeys, decode: decodeKeyring}
+	return &endpoint{name: name, method: method, path: "/v1/agent/keyring/" + path, role: "server", acl: "agent:write", secrets: gossipKeyPattern, decode: decodeKeyring}
 }
 
 var (
@@ -93,10 +96,11 @@ var (
 	removeKeyEndpoint  = keyringEndpoint("RemoveKey", http.MethodPut, "remove")
 )
 
-// decodeKeyring decodes a Keyring. The error of a decoder could quote a key.
+// decodeKeyring decodes a Keyring. It does not return the decoder's error, which could quote a key.
 func decodeKeyring(body []byte, out any) error {
-	// A Secret takes much memory. So that very many stay within the limit, their map does not grow step by step, and the decoder keeps no copies of them to
-	// look for duplicates.
+	// Each Secret uses a lot of memory. To keep a response with very many keys within the memory
+	// limit, allocate the map in advance, and turn off the decoder's check for duplicate names,
+	// which would keep a copy of each key.
 	if fields := bytes.Count(body, []byte(`":`)); fields > 1000 {
 		out.(*Keyring).Keys = make(map[Secret]int, min(fields, len(body)/8))
 	}
@@ -106,7 +110,8 @@ func decodeKeyring(body []byte, out any) error {
 	return nil
 }
 
-// ListKeys returns the gossip encryption keys of the servers of all regions. It fails if a server does not respond.
+// ListKeys returns the gossip encryption keys of the servers of all regions. It fails if a server
+// does not respond.
 //
 // The call goes to the agent in use, and fails over to another server.
 //
@@ -119,8 +124,8 @@ func (a *Agent) ListKeys(ctx context.Context) (*Keyring, error) {
 
 // InstallKey adds a gossip encryption key to the servers of all regions.
 //
-// The key is 16, 24 or 32 random bytes in base64, as "nomad operator gossip keyring generate" prints them. If the call fails, some servers
-// may still have received the key.
+// The key is 16, 24 or 32 random bytes in base64, as "nomad operator gossip keyring generate"
+// prints them. If the call fails, some servers may still have received the key.
 //
 // The call goes to the agent in use, and fails over to another server.
 //
@@ -146,7 +151,8 @@ func (a *Agent) UseKey(ctx context.Context, key Secret) (*Keyring, error) {
 
 // RemoveKey removes a gossip encryption key from the servers of all regions.
 //
-// The key that is in use cannot be removed. If the call fails for another reason, some servers may have removed the key.
+// The key that is in use cannot be removed. If the call fails for another reason, some servers may
+// have removed the key.
 //
 // The call goes to the agent in use, and fails over to another server.
 //
@@ -160,7 +166,8 @@ func (a *Agent) RemoveKey(ctx context.Context, key Secret) (*Keyring, error) {
 func (a *Agent) changeKey(ctx context.Context, ep *endpoint, key Secret) (*Keyring, error) {
 	text := strings.TrimSpace(key.Reveal())
 	raw, err := base64.StdEncoding.DecodeString(text)
-	if err != nil || len(raw) != 16 && len(raw) != 24 && len(raw) != 32 || strings.ContainsAny(text, "\r\n") { // which the decoder skips
+	// The base64 decoder ignores line breaks, so they need a check of their own.
+	if err != nil || len(raw) != 16 && len(raw) != 24 && len(raw) != 32 || strings.ContainsAny(text, "\r\n") {
 		return nil, invalidArgument(ep.name, "the key is not the base64 of 16, 24 or 32 bytes")
 	}
 	r, err := a.client.newJSONRequest(ep, struct{ Key string }{text})
@@ -170,7 +177,7 @@ func (a *Agent) changeKey(ctx context.Context, ep *endpoint, key Secret) (*Keyri
 	return a.keyring(ctx, r)
 }
 
-// keyring sends a request and removes the keys from the messages of the response.
+// keyring sends a keyring request and redacts any keys in the messages of the response.
 func (a *Agent) keyring(ctx context.Context, r *request) (*Keyring, error) {
 	ring, err := get[Keyring](ctx, a.client, r)
 	if err != nil {

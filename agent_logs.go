@@ -15,22 +15,30 @@ import (
 
 // MonitorOptions selects the log that [Agent.Monitor] streams.
 type MonitorOptions struct {
-	Level    LogLevel // lowest level, in upper or lower case; default LevelInfo
-	JSON     bool     // send lines of JSON in place of text, so that LogStream.Entries returns all fields
-	Location bool     // add the source file and line to each entry
+	// Level is the lowest level to include, in upper or lower case. The default is LevelInfo.
+	Level LogLevel
 
-	// Target is the agent that writes the log. Ask a server for the log of a server, and an agent in the same region for the log of a node.
+	// JSON requests lines of JSON instead of text, so that LogStream.Entries returns all fields.
+	JSON bool
+
+	// Location adds the source file and line to each entry.
+	Location bool
+
+	// Target is the agent whose log is streamed. To get a server's log, send the request to a
+	// server. To get a node's log, send it to an agent in the node's region.
 	Target Target
 }
 
 var monitorEndpoint = &endpoint{name: "Monitor", method: http.MethodGet, path: "/v1/agent/monitor", acl: "agent:read", since: "0.10.2"}
 
-// Monitor streams the log of an agent from now on, until the context ends or the stream is closed.
+// Monitor streams an agent's new log entries until the context ends or the stream is closed.
 //
-// It returns when the agent has begun to send, usually within a second. If the agent or the target is stopped, the stream ends with
-// ErrStreamEnded. Package watch continues a log after that.
+// It returns as soon as the agent starts sending, usually within a second. If the agent or the
+// target is stopped, the stream ends with ErrStreamEnded. Use package watch to keep following the
+// log after that.
 //
-// A client agent cannot send the log of a server (ErrServerOnly). No agent can send the log of a node in another region (ErrUnsupported).
+// A client agent cannot send the log of a server (ErrServerOnly). No agent can send the log of a
+// node in another region (ErrUnsupported).
 //
 // The call goes to the agent in use, and fails over until the stream has begun. Set a [Target] to
 // get the log of one particular agent.
@@ -59,20 +67,34 @@ func (a *Agent) Monitor(ctx context.Context, opts MonitorOptions) (*LogStream, e
 	return a.client.openLog(ctx, monitorEndpoint, query, true)
 }
 
-// MonitorExportOptions selects the stored log that [Agent.MonitorExport] streams. It needs either OnDisk or Service.
+// MonitorExportOptions selects the stored log that [Agent.MonitorExport] streams. Exactly one of
+// OnDisk and Service must be set.
 type MonitorExportOptions struct {
-	OnDisk  bool          // read the log file that the agent's setting log_file names
-	Service string        // read the journal of this systemd service, whose name must contain "nomad"
-	Since   time.Duration // how far back to begin in the journal, in whole seconds; default 72 h; no effect with OnDisk
-	Follow  bool          // continue with new entries of the journal; not with OnDisk
-	Target  Target        // the client agent that wrote the log; default the agent that receives the request
+	// OnDisk selects the file that the agent's log_file setting names.
+	OnDisk bool
+
+	// Service selects the journal of a systemd service. The name must contain "nomad".
+	Service string
+
+	// Since is how far back to start in the journal, in whole seconds. The default is 72 h. It has
+	// no effect with OnDisk.
+	Since time.Duration
+
+	// Follow keeps the stream open for new journal entries. It cannot be combined with OnDisk.
+	Follow bool
+
+	// Target is the client agent whose log is streamed. The default is the agent that receives the
+	// request.
+	Target Target
 }
 
 var monitorExportEndpoint = &endpoint{name: "MonitorExport", method: http.MethodGet, path: "/v1/agent/monitor/export", acl: "agent:read", since: "1.10.4"}
 
-// MonitorExport streams the stored log of an agent, from its log file or from systemd's journal, to its end.
+// MonitorExport streams an agent's stored log from its log file or from systemd's journal. The
+// stream ends at the end of the log, unless opts.Follow is set.
 //
-// Only a server itself can send its stored log. For any other server, the error is ErrUnsupported.
+// A server's stored log is available only from that server. If the target is another server, the
+// error is ErrUnsupported.
 //
 // The call goes to the agent in use, and fails over until the stream has begun. To get the log of
 // one particular agent, use a copy of the Client with only its address, or [OnNode].
@@ -111,20 +133,21 @@ func (a *Agent) MonitorExport(ctx context.Context, opts MonitorExportOptions) (*
 	return a.client.openLog(ctx, monitorExportEndpoint, query, opts.Follow)
 }
 
-// openLog opens a log. Its first frame belongs to the attempt, because an agent also accepts a request for a log that it then does not send. The end of an
-// endless log is ErrStreamEnded.
-func (c *Client) openLog(ctx context.Context, ep *endpoint, query url.Values, endless bool) (*LogStream, error) {
+// openLog opens a log stream. An attempt succeeds only once the first frame has arrived, because an
+// agent can accept the request and then send no log. If isLive is set, the log is not expected to
+// end, so its end is reported as ErrStreamEnded instead of io.EOF.
+func (c *Client) openLog(ctx context.Context, ep *endpoint, query url.Values, isLive bool) (*LogStream, error) {
 	if err := c.checkServer(ctx, ep, query.Get("server_id")); err != nil {
 		return nil, err
 	}
 	r := c.newRequest(ep, query)
 	s := &stream{request: r}
-	var log *frames
+	var log *frameReader
 	r.call.BeginStream = func(ctx context.Context, res *http.Response) error {
 		if err := transport.CheckResponse(res, false); err != nil {
 			return err
 		}
-		log = newFrames(s, res.Body, endless)
+		log = newFrameReader(s, res.Body, isLive)
 		err := log.next()
 		if err == io.EOF || errors.Is(err, ErrStreamEnded) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return explainEmptyLog(ctx, &r.call, err)
@@ -142,8 +165,10 @@ func (c *Client) openLog(ctx context.Context, ep *endpoint, query url.Values, en
 	return &LogStream{s, bufio.NewReaderSize(log, maxLine)}, nil
 }
 
-// checkServer refuses a server whose log the agent cannot send. Agents send another log in its place: a client agent its own, and a server
-// the live log instead of the stored one, or the log of its own region's leader instead of another region's.
+// checkServer returns an error if the agent cannot send the log of the given server. The agent
+// would not report that itself, but silently send a different log. A client agent sends its own
+// log. A server sends another server's live log instead of the stored one, and the log of its own
+// region's leader instead of another region's.
 func (c *Client) checkServer(ctx context.Context, ep *endpoint, server string) error {
 	if server == "" {
 		return nil
@@ -156,7 +181,8 @@ func (c *Client) checkServer(ctx context.Context, ep *endpoint, server string) e
 	if err != nil && (isStored || errors.Is(err, ErrUnavailable)) {
 		return err
 	}
-	if err == nil { // a proxy may let only the log pass
+	// Skip these checks if Self failed, because a proxy may allow only the log endpoint.
+	if err == nil {
 		isItself := server == self.Member.Name || server == self.Member.ID() || server == "leader" && self.Stats.IsLeader()
 		switch {
 		case self.Member.Status == StatusNone:
@@ -175,7 +201,8 @@ func (c *Client) checkServer(ctx context.Context, ep *endpoint, server string) e
 	return err
 }
 
-// isOtherRegion reports whether the Client's region is another one than the agent's. Each has a leader of its own.
+// isOtherRegion reports whether the Client's region differs from the agent's. It finds out by
+// comparing the leaders of the two regions.
 func (c *Client) isOtherRegion(ctx context.Context) (bool, error) {
 	if c.settings.config.Region == "" {
 		return false, nil
@@ -190,7 +217,8 @@ func (c *Client) isOtherRegion(ctx context.Context) (bool, error) {
 	return err == nil && leader != string(*ownLeader), err
 }
 
-// explainUnknownNode replaces the error for a node that an agent does not know because it belongs to another region.
+// explainUnknownNode improves the error for a node that the agent does not know. If the Client's
+// region differs from the agent's, it returns an error that says so. Otherwise it returns err.
 func (c *Client) explainUnknownNode(ctx context.Context, r *request, err error) error {
 	if isOther, _ := c.isOtherRegion(ctx); isOther {
 		return r.apiError(http.StatusNotFound, "agents send only the logs of nodes in their own region: ask an agent in "+c.settings.config.Region, ErrUnsupported)
@@ -198,7 +226,9 @@ func (c *Client) explainUnknownNode(ctx context.Context, r *request, err error) 
 	return err
 }
 
-// explainEmptyLog finds out why an agent has ended a log before the first frame. It does so if it does not know the token, and does not say it.
+// explainEmptyLog returns an error that says why the agent ended a log before the first frame. It
+// checks the token first, because an agent that does not know the token ends the log without giving
+// a reason.
 func explainEmptyLog(ctx context.Context, call *transport.Call, err error) error {
 	isUnknown := call.HasUnknownToken(ctx)
 	switch {

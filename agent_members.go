@@ -20,27 +20,27 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// MemberStatus is the status of a member of the gossip pool, in Serf's words.
+// MemberStatus is the status of a member of the gossip pool, as Serf reports it.
 type MemberStatus string
 
-// The statuses of members.
+// These are the statuses that a member can have.
 const (
-	StatusNone    MemberStatus = "none"    // not a member; only Self of a client agent has it
-	StatusAlive   MemberStatus = "alive"   // responds
-	StatusLeaving MemberStatus = "leaving" // has announced that it leaves
-	StatusLeft    MemberStatus = "left"    // has left, or ForceLeave has marked it as left
-	StatusFailed  MemberStatus = "failed"  // has stopped responding
+	StatusNone    MemberStatus = "none"    // the agent is a client and not a member; only Self reports this
+	StatusAlive   MemberStatus = "alive"   // the member is responding
+	StatusLeaving MemberStatus = "leaving" // the member has announced that it is leaving
+	StatusLeft    MemberStatus = "left"    // the member has left, or ForceLeave has marked it as left
+	StatusFailed  MemberStatus = "failed"  // the member has stopped responding
 )
 
 // Members is the list of servers in the gossip pool, as one agent sees it.
 type Members struct {
-	ServerName   string   // name of the server that responded, without its region
-	ServerRegion string   // its region
-	ServerDC     string   // its datacenter
-	Members      []Member // in no fixed order; All returns them sorted
+	ServerName   string   // the name of the server that responded, without its region
+	ServerRegion string   // the region of the server that responded
+	ServerDC     string   // the datacenter of the server that responded
+	Members      []Member // the members in no particular order; use All to get them sorted
 }
 
-// All returns the members in the order of CompareMembers.
+// All returns the members sorted by CompareMembers.
 func (m *Members) All() iter.Seq[Member] {
 	return slices.Values(slices.SortedFunc(slices.Values(m.Members), CompareMembers))
 }
@@ -50,7 +50,7 @@ func (m Members) String() string {
 	return fmt.Sprintf("%d members, reported by %s", len(m.Members), show.Line(m.ServerName+"."+m.ServerRegion))
 }
 
-// MarshalJSON encodes the members as agents send them.
+// MarshalJSON encodes the members in the format that agents use.
 func (m Members) MarshalJSON() ([]byte, error) { type fields Members; return show.JSON(fields(m)) }
 
 func (m *Members) check() error {
@@ -65,26 +65,27 @@ func (m *Members) check() error {
 	return nil
 }
 
-// Member is a server of the gossip pool.
+// A Member is a server in the gossip pool.
 type Member struct {
-	Name   string            // full name: the server and its region, such as server-1.global; unique in the pool
-	Addr   netip.Addr        // gossip address; invalid for an agent that is no member
-	Port   uint16            // gossip port
-	Tags   map[string]string // properties; methods such as Region return the common ones
+	Name   string            // the unique name of the server, with its region, such as server-1.global
+	Addr   netip.Addr        // the gossip address, which is invalid if the agent is not a member
+	Port   uint16            // the gossip port
+	Tags   map[string]string // the member's properties; methods such as Region return the common ones
 	Status MemberStatus
 
-	// The lowest, highest and current version of the gossip protocol (Protocol…) and of Serf's own protocol (Delegate…).
+	// The Protocol fields hold the lowest, highest and current version of the gossip protocol. The
+	// Delegate fields hold the same for Serf's own protocol.
 	ProtocolMin, ProtocolMax, ProtocolCur uint8
 	DelegateMin, DelegateMax, DelegateCur uint8
 }
 
-// Region returns the member's region, from the tag region.
+// Region returns the member's region, from its "region" tag.
 func (m Member) Region() string { return m.Tags["region"] }
 
-// Datacenter returns the member's datacenter, from the tag dc.
+// Datacenter returns the member's datacenter, from its "dc" tag.
 func (m Member) Datacenter() string { return m.Tags["dc"] }
 
-// Version returns the version of Nomad that the member runs, such as 2.0.5, from the tag build.
+// Version returns the version of Nomad that the member runs, such as 2.0.5, from its "build" tag.
 func (m Member) Version() string { return m.Tags["build"] }
 
 // Build is the former name of Version.
@@ -92,10 +93,10 @@ func (m Member) Version() string { return m.Tags["build"] }
 // Deprecated: use [Member.Version].
 func (m Member) Build() string { return m.Version() }
 
-// ID returns the member's server ID, which is also its ID in Raft, from the tag id.
+// ID returns the member's server ID, which is also its ID in Raft, from its "id" tag.
 func (m Member) ID() string { return m.Tags["id"] }
 
-// SerfAddr returns the member's gossip address, as Agent.Join takes it.
+// SerfAddr returns the member's gossip address, in the form that Agent.Join accepts.
 func (m Member) SerfAddr() netip.AddrPort {
 	if !m.Addr.IsValid() {
 		return netip.AddrPort{}
@@ -103,8 +104,8 @@ func (m Member) SerfAddr() netip.AddrPort {
 	return netip.AddrPortFrom(m.Addr, m.Port)
 }
 
-// RPCAddr returns the RPC address that the member advertises, as Agent.UpdateServers takes it. It is invalid if the member does not
-// advertise one.
+// RPCAddr returns the RPC address that the member advertises, in the form that Agent.UpdateServers
+// accepts. The result is invalid if the member does not advertise one.
 func (m Member) RPCAddr() netip.AddrPort {
 	addr, err := netip.ParseAddrPort(net.JoinHostPort(m.Tags["rpc_addr"], m.Tags["port"]))
 	if err != nil {
@@ -113,17 +114,20 @@ func (m Member) RPCAddr() netip.AddrPort {
 	return addr
 }
 
-// IsLeader reports whether the member is the leader, whose address Status.Leader returned. That address is not the member's RPCAddr: Raft
-// combines the gossip address with the RPC port.
+// IsLeader reports whether the member is the leader, given the address that Status.Leader returned.
+// That address can differ from the member's RPCAddr, because Raft combines the gossip address with
+// the RPC port.
 func (m Member) IsLeader(leader string) bool {
-	isGone := m.Status == StatusFailed || m.Status == StatusLeft // such as the old name of a server that was renamed
+	// A renamed server stays in the list under its old name, with the same address.
+	isGone := m.Status == StatusFailed || m.Status == StatusLeft
 	return !isGone && m.Addr.IsValid() && leader == net.JoinHostPort(m.Addr.String(), m.Tags["port"])
 }
 
 // String returns the member's name and status, such as "server-1.global (alive)".
 func (m Member) String() string { return show.Line(m.Name + " (" + string(m.Status) + ")") }
 
-// MarshalJSON encodes the member as agents send it. An address or tags that are missing are null.
+// MarshalJSON encodes the member in the format that agents use. A missing address and missing tags
+// are encoded as null.
 func (m Member) MarshalJSON() ([]byte, error) {
 	type fields Member
 	var addr *netip.Addr
@@ -137,7 +141,8 @@ func (m Member) MarshalJSON() ([]byte, error) {
 	}{m.Name, addr, fields(m)})
 }
 
-// CompareMembers orders members by region, name, address and ID, for slices.SortFunc.
+// CompareMembers orders members by region, name, address and ID. It is suitable for
+// slices.SortFunc.
 func CompareMembers(a, b Member) int {
 	return cmp.Or(
 		strings.Compare(a.Region(), b.Region()),
@@ -148,8 +153,8 @@ func CompareMembers(a, b Member) int {
 	)
 }
 
-// DiffMembers returns the names of the fields that differ between two members, such as "Status". Tags come last, with names such as
-// "Tags.build". If the members are equal, the list is empty.
+// DiffMembers returns the names of the fields that differ between two members, such as "Status".
+// Tags come last, with names such as "Tags.build". If the members are equal, the list is empty.
 func DiffMembers(a, b Member) []string {
 	var fields, tags []string
 	for _, field := range [...]struct {
@@ -186,22 +191,24 @@ func DiffMembers(a, b Member) []string {
 }
 
 var membersEndpoint = &endpoint{name: "Members", method: http.MethodGet, path: "/v1/agent/members", acl: "node:read",
-	limit: DefaultMaxResponseSize, decode: decodeMembers}
+	maxSize: DefaultMaxResponseSize, decode: decodeMembers}
 
-// decodeMembers decodes the only document that grows with the cluster.
+// decodeMembers decodes the list of members. It is the only typed response that grows with the
+// cluster, so it preallocates the list and uses a faster decoder for the tags.
 func decodeMembers(body []byte, out any) error {
 	if n := bytes.Count(body, []byte(`"Tags"`)); n > 0 {
 		out.(*Members).Members = make([]Member, 0, min(n, len(body)/64))
 	}
-	return lenient.Decode(body, out, withTags)
+	return lenient.Decode(body, out, fastTagDecoding)
 }
 
-var withTags = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(lenient.DecodeTexts))
+var fastTagDecoding = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(lenient.DecodeTexts))
 
-// Members returns the servers of all regions in the gossip pool, as the agent sees them. A client agent asks a server.
+// Members returns the servers of all regions in the gossip pool, as the agent sees them. A client
+// agent asks a server.
 //
-// Failed servers stay in the list for 72 hours, and servers that have left for 24 hours. Before Nomad 2.0, Autopilot marks a failed server
-// as left within seconds.
+// Failed servers stay in the list for 72 hours, and servers that have left for 24 hours. Before
+// Nomad 2.0, Autopilot marks a failed server as left within seconds.
 //
 // The call goes to the agent in use, and fails over to another one.
 //

@@ -12,46 +12,57 @@ import (
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
-// ProfileType is a type of profile.
+// A ProfileType selects what a profile measures.
 type ProfileType string
 
-// The types of profiles.
+// These are the types of profile that an agent can take.
 const (
-	ProfileCPU          ProfileType = "profile"      // CPU time
+	ProfileCPU          ProfileType = "profile"      // where the agent spends CPU time
 	ProfileTrace        ProfileType = "trace"        // an execution trace, for go tool trace
 	ProfileCmdline      ProfileType = "cmdline"      // the agent's command line, as text
-	ProfileHeap         ProfileType = "heap"         // memory in use
+	ProfileHeap         ProfileType = "heap"         // the memory that is in use
 	ProfileAllocs       ProfileType = "allocs"       // all memory allocated so far
-	ProfileGoroutine    ProfileType = "goroutine"    // stacks of all goroutines
-	ProfileBlock        ProfileType = "block"        // where goroutines wait for each other
-	ProfileMutex        ProfileType = "mutex"        // holders of contended mutexes
-	ProfileThreadcreate ProfileType = "threadcreate" // what created threads
+	ProfileGoroutine    ProfileType = "goroutine"    // the stacks of all goroutines
+	ProfileBlock        ProfileType = "block"        // the stacks that blocked on synchronization
+	ProfileMutex        ProfileType = "mutex"        // the holders of contended mutexes
+	ProfileThreadcreate ProfileType = "threadcreate" // the stacks that created operating system threads
 )
 
 // ProfileOptions selects the profile that [Agent.Profile] takes.
 type ProfileOptions struct {
-	Type     ProfileType   // required
-	Duration time.Duration // for ProfileCPU and ProfileTrace, in whole seconds; default 1 s
-	Debug    int           // 1 or 2 for a snapshot as text; default pprof's format
-	GC       bool          // collect garbage before ProfileHeap
+	// Type is the profile to take. It is required.
+	Type ProfileType
 
-	// Target is the agent to profile. By default a server profiles itself, and a client agent profiles a server: use OnNode for the client
-	// agent itself.
+	// Duration is how long ProfileCPU and ProfileTrace record, in whole seconds. The default is
+	// 1 s.
+	Duration time.Duration
+
+	// Debug can be 1 or 2 to get a snapshot, such as ProfileGoroutine, as text. The default is
+	// pprof's binary format.
+	Debug int
+
+	// GC runs a garbage collection before ProfileHeap is taken.
+	GC bool
+
+	// Target is the agent to profile. By default a server profiles itself, and a client agent
+	// profiles a server. Use OnNode to profile the client agent itself.
 	Target Target
 }
 
-const maxProfile = time.Hour
+const maxProfileDuration = time.Hour
 
 var profileEndpoint = &endpoint{name: "Profile", method: http.MethodGet, path: "/v1/agent/pprof/", acl: "agent:write, or enable_debug on an agent without ACLs", since: "0.10.4"}
 
-// Profile takes a profile of an agent, such as its CPU time or memory. The caller reads and closes the result.
+// Profile takes a profile of an agent, such as its CPU time or memory. The caller must close the
+// result.
 //
-// It returns after the duration of the profile, which is added to the timeout.
+// It returns once the profile has been recorded. The profile's duration is added to the timeout.
 //
 // The call goes to the agent in use, and fails over only if that agent has not received it. Set a
 // [Target] to profile one particular agent.
 //
-// It requires the ACL capability agent:write. On a cluster without ACLs it requires the setting enable_debug on the target instead.
+// It requires the ACL capability agent:write. On a cluster without ACLs it requires the setting
+// enable_debug on the target instead.
 //
 // Endpoint: GET /v1/agent/pprof/<type>
 func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser, error) {
@@ -59,8 +70,8 @@ func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser
 	switch {
 	case opts.Type == "", opts.Type == ".", opts.Type == "..", strings.Contains(string(opts.Type), "/"):
 		return nil, invalidArgument("Profile", "Type: %q: want a profile such as %q or %q", opts.Type, ProfileCPU, ProfileHeap)
-	case opts.Duration < 0 || opts.Duration%time.Second != 0 || opts.Duration > maxProfile:
-		return nil, invalidArgument("Profile", "Duration: %v: want whole seconds, from 0 to %v", opts.Duration, maxProfile)
+	case opts.Duration < 0 || opts.Duration%time.Second != 0 || opts.Duration > maxProfileDuration:
+		return nil, invalidArgument("Profile", "Duration: %v: want whole seconds, from 0 to %v", opts.Duration, maxProfileDuration)
 	case opts.Duration > 0 && !timed:
 		return nil, invalidArgument("Profile", "Duration: %v: the profile %s is a snapshot", opts.Duration, opts.Type)
 	case opts.Debug < 0 || opts.Debug > 2:
@@ -84,7 +95,9 @@ func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser
 	ep.path += url.PathEscape(string(opts.Type))
 	r := a.client.newRequest(&ep, query)
 	r.call.Wait = opts.Duration
-	r.call.OwnRegion = opts.Target == Target{} // with a region, a server there would be profiled
+	// If a request without a target named a region, a server in that region would be profiled
+	// instead of the agent.
+	r.call.OwnRegion = opts.Target == Target{}
 	r.call.BeginStream = func(_ context.Context, res *http.Response) error { return transport.CheckResponse(res, false) }
 	s := &stream{request: r}
 	if err := a.client.open(ctx, s); err != nil {

@@ -13,7 +13,8 @@ import (
 
 // Schedulers lists the scheduler workers of a server.
 type Schedulers struct {
-	ServerID   string      `json:"server_id"` // full name of the server
+	// ServerID is the full name of the server.
+	ServerID   string      `json:"server_id"`
 	Schedulers []Scheduler `json:"schedulers"`
 }
 
@@ -22,7 +23,7 @@ func (s Schedulers) String() string {
 	return fmt.Sprintf("%s: %d schedulers", show.Line(s.ServerID), len(s.Schedulers))
 }
 
-// MarshalJSON encodes the workers as agents send them.
+// MarshalJSON encodes the workers in the format that agents use.
 func (s Schedulers) MarshalJSON() ([]byte, error) {
 	type fields Schedulers
 	return show.JSON(fields(s))
@@ -37,19 +38,29 @@ func (s *Schedulers) check() error {
 
 // Scheduler is a worker that evaluates jobs.
 type Scheduler struct {
-	ID                string    `json:"id"`
-	EnabledSchedulers []string  `json:"enabled_schedulers"` // types of jobs that it evaluates, and _core
-	Started           time.Time `json:"started"`
-	Status            string    `json:"status"`          // state of the worker: Starting, Started, Pausing, Paused, Resuming, Stopping, Stopped
-	WorkloadStatus    string    `json:"workload_status"` // state of its work, such as WaitingToDequeue, Scheduling or Backoff
+	ID string `json:"id"`
+
+	// EnabledSchedulers lists the job types that the worker evaluates, and "_core" for Nomad's
+	// internal work.
+	EnabledSchedulers []string `json:"enabled_schedulers"`
+
+	Started time.Time `json:"started"`
+
+	// Status is the state of the worker: Starting, Started, Pausing, Paused, Resuming, Stopping or
+	// Stopped.
+	Status string `json:"status"`
+
+	// WorkloadStatus says what the worker is doing, such as WaitingToDequeue, Scheduling or
+	// Backoff.
+	WorkloadStatus string `json:"workload_status"`
 }
 
-// String returns the ID of the worker and its states.
+// String returns the worker's ID, status and workload status.
 func (s Scheduler) String() string {
 	return show.Line(s.ID + ": " + s.Status + ", " + s.WorkloadStatus)
 }
 
-// MarshalJSON encodes the worker as agents send it.
+// MarshalJSON encodes the worker in the format that agents use.
 func (s Scheduler) MarshalJSON() ([]byte, error) { type fields Scheduler; return show.JSON(fields(s)) }
 
 var schedulersEndpoint = &endpoint{name: "Schedulers", method: http.MethodGet, path: "/v1/agent/schedulers", role: "server", acl: "agent:read", since: "1.2.4"}
@@ -67,9 +78,15 @@ func (a *Agent) Schedulers(ctx context.Context) (*Schedulers, error) {
 
 // SchedulerConfig is the configuration of a server's scheduler workers.
 type SchedulerConfig struct {
-	ServerID          string   `json:"server_id"`          // full name of the server; ignored in an update
-	NumSchedulers     int      `json:"num_schedulers"`     // number of workers, at most the number of cores
-	EnabledSchedulers []string `json:"enabled_schedulers"` // service, batch, system, sysbatch, and _core, which is required
+	// ServerID is the full name of the server. UpdateSchedulerConfig ignores it.
+	ServerID string `json:"server_id"`
+
+	// NumSchedulers is the number of workers. It cannot exceed the server's number of CPU cores.
+	NumSchedulers int `json:"num_schedulers"`
+
+	// EnabledSchedulers lists the schedulers that the workers run: any of "service", "batch",
+	// "system" and "sysbatch", and always "_core".
+	EnabledSchedulers []string `json:"enabled_schedulers"`
 }
 
 // String returns the configuration on one line.
@@ -77,7 +94,7 @@ func (s SchedulerConfig) String() string {
 	return show.Line(fmt.Sprintf("%s: %d schedulers of %v", s.ServerID, s.NumSchedulers, s.EnabledSchedulers))
 }
 
-// MarshalJSON encodes the configuration as agents send it.
+// MarshalJSON encodes the configuration in the format that agents use.
 func (s SchedulerConfig) MarshalJSON() ([]byte, error) {
 	type fields SchedulerConfig
 	return show.JSON(fields(s))
@@ -105,10 +122,11 @@ func (a *Agent) SchedulerConfig(ctx context.Context) (*SchedulerConfig, error) {
 
 var updateSchedulerConfigEndpoint = &endpoint{name: "UpdateSchedulerConfig", method: http.MethodPut, path: "/v1/agent/schedulers/config", role: "server", acl: "agent:write", since: "1.2.4"}
 
-// UpdateSchedulerConfig changes the configuration of a server's scheduler workers until the server restarts. It returns the new
-// configuration.
+// UpdateSchedulerConfig changes the configuration of a server's scheduler workers until the server
+// restarts. It returns the new configuration.
 //
-// Nomad can ignore new EnabledSchedulers if NumSchedulers stays the same. Then the error is ErrNotApplied.
+// Nomad may ignore a change to EnabledSchedulers if NumSchedulers stays the same. In that case the
+// error is ErrNotApplied.
 //
 // The call goes to the first server among the Client's addresses, and does not fail over.
 //
@@ -133,7 +151,8 @@ func (a *Agent) UpdateSchedulerConfig(ctx context.Context, config *SchedulerConf
 	if err != nil {
 		return nil, err
 	}
-	// The response has the configuration that the server has now.
+	// The response holds the server's current configuration, which shows whether the update was
+	// applied.
 	if updated.NumSchedulers != config.NumSchedulers || !sameNames(updated.EnabledSchedulers, config.EnabledSchedulers) {
 		text := fmt.Sprintf("the update was not applied: the server still has %d schedulers for %q", updated.NumSchedulers, updated.EnabledSchedulers)
 		return nil, r.apiError(http.StatusOK, text, ErrNotApplied)
@@ -141,7 +160,7 @@ func (a *Agent) UpdateSchedulerConfig(ctx context.Context, config *SchedulerConf
 	return updated, nil
 }
 
-// sameNames reports whether two lists have the same names, in whatever order.
+// sameNames reports whether a and b contain the same names, ignoring order and duplicates.
 func sameNames(a, b []string) bool {
 	unique := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 	return slices.Equal(unique(a), unique(b))

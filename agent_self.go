@@ -17,17 +17,25 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// Self is an agent's configuration, its entry in the gossip pool and its state.
+// Self holds an agent's configuration, its entry in the gossip pool and its runtime state.
 type Self struct {
-	Config *agentconfig.Config // configuration
-	Member Member              // entry in the gossip pool; empty with StatusNone for a client agent, which is not in the pool
-	Stats  agentstats.Stats    // counters and states
+	// Config is the agent's configuration.
+	Config *agentconfig.Config
 
-	raw *string // what was decoded; package fmt never prints what a pointer to a string points to
+	// Member is the agent's entry in the gossip pool. A client agent is not in the pool, so its
+	// Member is empty and has StatusNone.
+	Member Member
+
+	// Stats holds the counters and states of the agent's subsystems.
+	Stats agentstats.Stats
+
+	// raw is the JSON document that was decoded. It is a pointer so that package fmt prints its
+	// address and not the secrets that it may contain.
+	raw *string
 }
 
-// Raw returns a copy of the JSON document as the agent sent it. It can contain secrets that the agent does not redact. It is nil for a Self
-// that was not decoded from JSON.
+// Raw returns a copy of the JSON document as the agent sent it. It can contain secrets that the
+// agent does not redact. It is nil for a Self that was not decoded from JSON.
 func (s *Self) Raw() json.RawMessage {
 	if s.raw == nil {
 		return nil
@@ -41,7 +49,8 @@ func (s Self) String() string {
 		return s.Member.String()
 	}
 	config := *s.Config
-	config.NodeName = cmp.Or(config.NodeName, strings.TrimSuffix(s.Member.Name, "."+config.Region)) // by default the configuration has none
+	// NodeName is empty unless it was configured, so fall back to the member's name.
+	config.NodeName = cmp.Or(config.NodeName, strings.TrimSuffix(s.Member.Name, "."+config.Region))
 	return fmt.Sprintf("%s, %s", config, show.Line(string(s.Member.Status)))
 }
 
@@ -51,14 +60,15 @@ func (s Self) Format(f fmt.State, _ rune) { io.WriteString(f, s.String()) }
 // LogValue logs what String returns.
 func (s Self) LogValue() slog.Value { return slog.StringValue(s.String()) }
 
-// selfJSON is Self in JSON. A pointer is nil if the value is missing or of another type.
+// selfJSON is the JSON form of Self. A field is nil if its value is missing or has the wrong type.
 type selfJSON struct {
 	Config *agentconfig.Config `json:"config"`
 	Member *Member             `json:"member"`
 	Stats  agentstats.Stats    `json:"stats"`
 }
 
-// MarshalJSON encodes the values with Nomad's names and structure, and secrets as "<redacted>".
+// MarshalJSON encodes s with Nomad's field names and structure. Secrets are replaced by
+// "<redacted>".
 func (s Self) MarshalJSON() ([]byte, error) {
 	return show.JSON(selfJSON{s.Config, &s.Member, s.Stats})
 }
@@ -66,7 +76,8 @@ func (s Self) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON decodes a document from an agent. A value whose type does not fit its field is skipped.
 func (s *Self) UnmarshalJSON(data []byte) error {
 	if string(data) == "null" {
-		return nil // by convention
+		// By the convention of encoding/json, decoding null does nothing.
+		return nil
 	}
 	var document selfJSON
 	if err := lenient.Unmarshal(data, &document); err != nil {
@@ -87,7 +98,8 @@ func (s *Self) UnmarshalJSON(data []byte) error {
 
 var selfEndpoint = &endpoint{name: "Self", method: http.MethodGet, path: "/v1/agent/self", acl: "agent:read", decode: decodeSelf}
 
-// decodeSelf calls UnmarshalJSON directly, because package json would first check the whole document once more.
+// decodeSelf decodes a Self. It calls UnmarshalJSON directly, because json.Unmarshal would make an
+// extra pass over the whole document to validate it.
 func decodeSelf(body []byte, out any) error {
 	self := out.(*Self)
 	if err := self.UnmarshalJSON(body); err != nil || self.Config != nil {

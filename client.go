@@ -19,26 +19,35 @@ import (
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
-// Client sends requests to a Nomad agent. Create it with [NewClient], and close it when it is no longer needed.
+// Client sends requests to a Nomad agent. Create it with [NewClient], and close it when it is no
+// longer needed.
 //
 // Use one Client per cluster. It is safe for concurrent use.
 type Client struct {
-	// Agent has the methods for /v1/agent.
+	// Agent provides the methods for the endpoints under /v1/agent.
 	Agent *Agent
 
-	// Status has the methods for /v1/status.
+	// Status provides the methods for the endpoints under /v1/status.
 	Status *Status
 
-	httpClient *http.Client // its Transport adds credentials, retries and failover
-	baseURL    *url.URL     // the first address, which stands for the agent in use
-	settings   *settings
-	transport  *transport.Transport // of httpClient
-	shared     bool                 // another Client closes the transport
+	// httpClient sends requests through transport, which adds credentials, retries and failover.
+	httpClient *http.Client
+
+	// baseURL is the first address. The transport sends requests for it to the agent in use.
+	baseURL *url.URL
+
+	settings  *settings
+	transport *transport.Transport
+
+	// isCopy is set for a Client created by With, which does not own its transport and so must not
+	// close it.
+	isCopy bool
 }
 
-// NewClient creates a Client. Without options it uses the agent at DefaultAddress. It does not connect to the agent.
+// NewClient creates a Client. Without options it uses the agent at DefaultAddress. It does not
+// connect to the agent.
 //
-// The error is an ErrInvalidArgument, which names all options that cannot be used.
+// If any options are invalid, the error is an ErrInvalidArgument that names all of them.
 func NewClient(opts ...Option) (*Client, error) {
 	s := &settings{
 		config: transport.Config{
@@ -66,26 +75,32 @@ func NewClient(opts ...Option) (*Client, error) {
 
 func newClient(s *settings, t *transport.Transport) *Client {
 	c := &Client{httpClient: &http.Client{Transport: t, CheckRedirect: noRedirects}, baseURL: s.config.Addresses[0], settings: s, transport: t}
-	c.Agent, c.Status = &Agent{c}, &Status{c}
+	c.Agent = &Agent{c}
+	c.Status = &Status{c}
 	return c
 }
 
-// noRedirects leaves redirects to the transport, which follows them at the agent that has sent them, and with its cookies.
+// noRedirects stops the http.Client from following redirects. The transport follows them itself,
+// because it knows which agent sent the redirect and has that agent's cookies.
 func noRedirects(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
-// With creates a copy of the Client with other options, such as another token, region or address.
+// With creates a copy of the Client with different options, such as another token, region or
+// address.
 //
-// The copy shares the connections of c, and is closed together with c. It cannot have other options for connections, such as WithTLS. If you
-// give it the addresses of another region, also use WithRegion, because the copy keeps the region of c. A copy with other addresses does not keep
-// WithDiscovery.
+// The copy shares the connections of c, and is closed together with c. Options that affect
+// connections, such as WithTLS, are therefore not allowed. If you give it the addresses of another
+// region, also use WithRegion, because the copy keeps the region of c. A copy with other addresses
+// does not keep WithDiscovery.
 func (c *Client) With(opts ...Option) (*Client, error) {
 	s := *c.settings
-	s.config.Header, s.connectionOptions = s.config.Header.Clone(), nil
+	s.config.Header = s.config.Header.Clone()
+	s.connectionOptions = nil
 	if err := s.apply(opts); err != nil {
 		return nil, err
 	}
 	if s.config.Discovery == c.settings.config.Discovery && !slices.Equal(s.config.Addresses, c.settings.config.Addresses) {
-		s.config.Discovery = nil // a copy for one agent must not answer for another one
+		// A copy that was made for particular agents must not fail over to other ones.
+		s.config.Discovery = nil
 	}
 	if s.config.Socket != c.settings.config.Socket {
 		s.connectionOptions = append(s.connectionOptions, "WithAddress to or from a unix socket")
@@ -94,14 +109,15 @@ func (c *Client) With(opts ...Option) (*Client, error) {
 		return nil, invalidArgument(s.connectionOptions[n-1], "it takes effect when connections are made: use NewClient")
 	}
 	derived := newClient(&s, c.transport.With(&s.config))
-	derived.shared = true
+	derived.isCopy = true
 	return derived, nil
 }
 
-// Close closes idle connections and makes new requests fail with ErrClosed. Requests that have been sent and open streams continue, but
-// without retries and failover. On a Client from With it does nothing. The error is always nil.
+// Close closes idle connections and makes new requests fail with ErrClosed. Requests that have been
+// sent and open streams continue, but without retries and failover. On a Client from With it does
+// nothing. The error is always nil.
 func (c *Client) Close() error {
-	if !c.shared {
+	if !c.isCopy {
 		c.transport.Close()
 	}
 	return nil
@@ -115,8 +131,8 @@ func (c Client) Format(f fmt.State, _ rune) { io.WriteString(f, c.String()) }
 
 // Address returns the address of the agent, such as http://127.0.0.1:4646 or unix:///path/to/socket.
 //
-// With WithAddresses or WithDiscovery it always returns the first address, and CurrentAddress the
-// one in use. Requests through HTTPClient to the first address go to the agent in use.
+// With WithAddresses or WithDiscovery it always returns the first address. Use CurrentAddress to
+// get the one in use. Requests through HTTPClient to the first address go to the agent in use.
 func (c *Client) Address() string { return c.settings.config.Address() }
 
 // Addresses returns all addresses that the Client was given, in their order and in the same form as
@@ -138,19 +154,21 @@ func (c *Client) Addresses() []string {
 // for connections that the Client cannot make for you, such as WebSockets.
 func (c *Client) CurrentAddress() string { return addressOf(c) }
 
-// Namespace returns the namespace of WithNamespace or NOMAD_NAMESPACE, or "" if the Client has none.
+// Namespace returns the namespace set by WithNamespace or NOMAD_NAMESPACE, or "" if the Client has
+// none.
 func (c *Client) Namespace() string { return c.settings.config.Namespace }
 
-// Do sends a request to any endpoint of Nomad's API and decodes the JSON document of the response into out.
+// Do sends a request to any endpoint of Nomad's API and decodes the JSON document of the response
+// into out.
 //
 //	var jobs []Job
 //	_, err := client.Do(ctx, &nomad.Request{Path: "/v1/jobs"}, &jobs)
 //
-// out is a pointer, or nil to ignore the document. A *[]byte receives the body as it is. If the document is null, or a write succeeds
-// without a document, out is set to its zero value.
+// out must be a pointer, or nil to discard the document. A *[]byte receives the raw body. If the
+// document is null, or a write succeeds without a document, out is set to its zero value.
 //
-// If there is an error, out does not change and the Response is nil. The exception is an unhealthy cluster at
-// /v1/operator/autopilot/health: the error is ErrUnhealthy, and out says what is wrong.
+// If there is an error, out does not change and the Response is nil. The exception is an unhealthy
+// cluster at /v1/operator/autopilot/health: the error is ErrUnhealthy, and out says what is wrong.
 //
 // Use watch.Events for the event stream, and HTTPClient for other responses that do not end.
 func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, error) {
@@ -171,9 +189,9 @@ func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, erro
 	return &Response{StatusCode: res.StatusCode, Header: res.Header}, err
 }
 
-// HTTPClient returns an http.Client that gives another client the connections, retries and failover of this Client. For Nomad's
-// official client, package failover is simpler and loses none of its settings. Use this method if your
-// program also needs the Client itself:
+// HTTPClient returns an http.Client that gives another client the connections, retries and failover
+// of this Client. For Nomad's official client, package failover is simpler and preserves all of
+// that client's settings. Use this method if your program also needs the Client itself:
 //
 //	official, err := api.NewClient(&api.Config{Address: c.Address(), HttpClient: c.HTTPClient()})
 //
@@ -181,44 +199,50 @@ func (c *Client) Do(ctx context.Context, req *Request, out any) (*Response, erro
 // configure one agent (see [Agent]). With WithAddresses, requests to another address of the list go
 // to that agent only.
 //
-// A request without a token, namespace or region gets the Client's own, and also its headers. A token that the request carries is sent as it
-// is. There is one exception: if that token has expired or was deleted, and the file of WithTokenFile has a new one in its place, the request
+// A request without a token, namespace or region gets the Client's own, and also its headers. A
+// token that the request carries is sent as it is. There is one exception: if that token has
+// expired or was deleted, and the file given to WithTokenFile now contains a new one, the request
 // is sent with the new token.
 //
-// Other hosts never get the Client's token, password or headers. The official client asks a node directly for the logs of an allocation. If
-// such a request lacks one of these credentials, it fails, and the official client then asks the agent in use.
+// Other hosts never get the Client's token, password or headers. The official client asks a node
+// directly for the logs of an allocation. If such a request lacks one of these credentials, it
+// fails, and the official client then asks the agent in use.
 //
 // Requests have no timeout of their own, so give them a context. WithTimeout only limits their
 // retries, blocking queries, and requests that wait for one of several agents and cannot move to
-// another. A response is returned after its first 64 MiB have arrived, unless it is a stream. After
-// Close, requests fail with ErrClosed.
+// another. Unless it is a stream, a response is returned only once its whole body, or the first
+// 64 MiB of it, has arrived. After Close, requests fail with ErrClosed.
 //
 // WebSockets, which the official client uses for alloc exec and job actions, do not work through it.
 func (c *Client) HTTPClient() *http.Client { return c.transport.Client() }
 
-// FailFast returns a context whose calls do not wait for a cluster that is down or elects a leader. Use it where you want the current state, as in
-// readiness probes and dashboards. The calls still fail over to other agents, and are retried after short pauses.
+// FailFast returns a context whose calls do not wait for a cluster that is down or is electing a
+// leader. Use it where you want the current state, as in readiness probes and dashboards. The calls
+// still fail over to other agents, and are retried after short pauses.
 //
 //	members, err := client.Agent.Members(nomad.FailFast(ctx))
 //
-// Such a call fails after about 2 s, or up to 8 s if agents hold it or keep returning errors. FailFast also works for requests through
-// HTTPClient. Agent.Health and Status.Leader always fail fast.
+// Such a call fails after about 2 s, or after up to 8 s if agents are slow to respond or keep
+// returning errors. FailFast also works for requests through HTTPClient. Agent.Health and
+// Status.Leader always fail fast.
 func FailFast(ctx context.Context) context.Context { return transport.FailFast(ctx) }
 
-// Idempotent returns a context whose writes can safely take effect more than once, so that they are retried like reads. It is Request.Idempotent for any
-// call, including those of Nomad's official client:
+// Idempotent returns a context that marks writes as safe to repeat, so that they are retried like
+// reads. It has the same effect as Request.Idempotent, but works for any call, including those of
+// Nomad's official client:
 //
 //	options := new(api.WriteOptions).WithContext(nomad.Idempotent(ctx))
 //	_, _, err := official.Jobs().Deregister("web", false, options)
 //
-// It holds for every write with this context or one derived from it, so use it for single calls. Nomad does not detect repeated requests: a repeated write
-// can undo what somebody else has written in between. The guide lists which writes may be marked.
+// The mark applies to every write with this context or one derived from it, so use it for single
+// calls. Nomad does not detect repeated requests, so a repeated write can undo what somebody else
+// has written in between. The guide lists the writes that are safe to mark.
 func Idempotent(ctx context.Context) context.Context { return transport.Idempotent(ctx) }
 
 // IsProbe reports whether a request is one that a Client sends by itself, for example to find out
 // whether an agent responds and sees a leader. Most probes belong to no call, so their context has
-// no parent span. A wrapper of [WithTransport] can use IsProbe to leave them out of traces and
-// metrics, but it must still pass them on.
+// no parent span. A wrapper passed to [WithTransport] can use IsProbe to leave them out of traces
+// and metrics, but it must still pass them on.
 //
 // Proxies can recognize a probe by its header X-Nomad-Go-Check.
 func IsProbe(req *http.Request) bool { return req.Header.Get(agentconn.ProbeHeader) != "" }
@@ -228,25 +252,30 @@ type Request struct {
 	// Method is the HTTP method; empty means GET.
 	Method string
 
-	// Path is the escaped path of the endpoint, such as /v1/job/web%2Ffront. Use url.PathEscape for names from elsewhere:
-	// "/v1/job/" + url.PathEscape(name). A path with // or .. in it is refused, because agents would take it for another one.
+	// Path is the escaped path of the endpoint, such as /v1/job/web%2Ffront. Escape names that your
+	// program does not control, as in "/v1/job/" + url.PathEscape(name). A path that contains // or
+	// .. is refused, because agents would treat it as a different path.
 	Path string
 
-	// Query holds the query parameters. With the parameter index it is a blocking query, whose parameter wait is added to the timeout.
+	// Query holds the query parameters. The "index" parameter makes the request a blocking query,
+	// and its "wait" parameter is then added to the timeout.
 	Query url.Values
 
-	// Header holds headers of this request. They replace the Client's headers with the same names.
+	// Header holds additional headers for this request. They replace the Client's headers with the
+	// same names.
 	Header http.Header
 
-	// Body is sent as JSON. An io.Reader or a []byte is sent as it is. An io.Reader is sent again only if nothing of it has been read.
+	// Body is encoded as JSON, unless it is an io.Reader or a []byte, which is sent unchanged. A
+	// request with an io.Reader is retried only if nothing has been read from it yet.
 	Body any
 
-	// Idempotent says that the request can safely take effect more than once, so that it is retried like a GET. Nomad does not detect
-	// repeated requests, except for a job dispatch with the query parameter idempotency_token, which is retried after 5 s with or without this field.
+	// Idempotent says that the request can safely take effect more than once, so that it is retried
+	// like a GET. Nomad does not detect repeated requests, except for a job dispatch with the query
+	// parameter idempotency_token, which is retried after 5 s with or without this field.
 	Idempotent bool
 }
 
-// newRequest checks req and makes the request that is sent.
+// newRequest validates req and converts it to a request that c can send.
 func (req *Request) newRequest(c *Client) (*request, error) {
 	if req == nil {
 		return nil, invalidArgument("Do", "the Request is nil")
@@ -256,10 +285,10 @@ func (req *Request) newRequest(c *Client) (*request, error) {
 		return nil, invalidArgument("Do", "Path: %v", err)
 	}
 	method := cmp.Or(strings.ToUpper(req.Method), http.MethodGet)
-	if !isToken.MatchString(method) {
+	if !httpToken.MatchString(method) {
 		return nil, invalidArgument("Do", "Method: %q is not an HTTP method", method)
 	}
-	r := c.newRequest(&endpoint{name: "Do", method: method, path: path, limit: DefaultMaxResponseSize, decode: decodeAny, isAnyDocument: true}, req.Query)
+	r := c.newRequest(&endpoint{name: "Do", method: method, path: path, maxSize: DefaultMaxResponseSize, decode: decodeAny, isAnyDocument: true}, req.Query)
 	r.call.Idempotent = req.Idempotent
 	r.call.Wait = transport.BlockingWait(req.Query)
 	if method != http.MethodGet {
@@ -284,10 +313,12 @@ func (req *Request) newRequest(c *Client) (*request, error) {
 		if value := reflect.ValueOf(body); value.Kind() == reflect.Pointer && value.IsNil() {
 			return nil, invalidArgument("Do", "Body: it is a nil %T", body)
 		}
-		sized, _ := http.NewRequest(http.MethodPut, "", body) // package http knows how long some readers are
+		// Let package http determine the length, which it can do for some types of reader.
+		sized, _ := http.NewRequest(http.MethodPut, "", body)
 		r.http.ContentLength = sized.ContentLength
 		if sized.Body != http.NoBody {
-			r.http.Body = sized.Body // without GetBody, so that it is read only once
+			// GetBody stays nil, so that the reader is consumed only once.
+			r.http.Body = sized.Body
 		}
 	default:
 		text, err := json.Marshal(body)
@@ -302,7 +333,7 @@ func (req *Request) newRequest(c *Client) (*request, error) {
 	return r, nil
 }
 
-// checkOut refuses what a response cannot be decoded into.
+// checkOut returns an error unless out is nil or a non-nil pointer.
 func checkOut(out any) error {
 	if target := reflect.ValueOf(out); out != nil && (target.Kind() != reflect.Pointer || target.IsNil()) {
 		return invalidArgument("Do", "out is %T: want a pointer to decode into, or nil", out)
@@ -310,7 +341,8 @@ func checkOut(out any) error {
 	return nil
 }
 
-// String returns the method and the path of the request. The other fields can contain secrets.
+// String returns the method and the path of the request. It omits the other fields, because they
+// can contain secrets.
 func (req Request) String() string {
 	return show.Line(cmp.Or(strings.ToUpper(req.Method), http.MethodGet) + " " + req.Path)
 }
@@ -318,7 +350,7 @@ func (req Request) String() string {
 // Format prints what String returns.
 func (req Request) Format(f fmt.State, _ rune) { io.WriteString(f, req.String()) }
 
-// MarshalJSON encodes what String returns, as {"method":"GET","path":"/v1/jobs"}.
+// MarshalJSON encodes only the method and the path, as in {"method":"GET","path":"/v1/jobs"}.
 func (req Request) MarshalJSON() ([]byte, error) {
 	method, path, _ := strings.Cut(req.String(), " ")
 	return show.JSON(struct {
@@ -327,23 +359,25 @@ func (req Request) MarshalJSON() ([]byte, error) {
 	}{method, path})
 }
 
-// Response is the status and the headers of a response to [Client.Do].
+// Response holds the status and the headers of a response to [Client.Do].
 type Response struct {
 	StatusCode int
 	Header     http.Header
 }
 
-// Index returns the header X-Nomad-Index, or 0 if there is none. Set it as the query parameter index of the next request to wait for newer
-// data.
+// Index returns the value of the X-Nomad-Index header, or 0 if there is none. To wait for newer
+// data, pass it as the "index" query parameter of the next request.
 func (r *Response) Index() uint64 {
 	index, err := strconv.ParseUint(r.Header.Get("X-Nomad-Index"), 10, 64)
 	if err != nil {
 		return 0
 	}
-	return max(index, 1) // an empty table has 0, for which an agent would not wait
+	// An empty table has index 0, but a query with index 0 would not block.
+	return max(index, 1)
 }
 
-// String returns the status of the response, such as "200 OK". Its headers may hold secrets, such as a proxy's cookies.
+// String returns the status of the response, such as "200 OK". It omits the headers, because they
+// can contain secrets, such as a proxy's cookies.
 func (r Response) String() string {
 	return strings.TrimSpace(fmt.Sprintf("%d %s", r.StatusCode, http.StatusText(r.StatusCode)))
 }
@@ -351,7 +385,8 @@ func (r Response) String() string {
 // Format prints what String returns.
 func (r Response) Format(f fmt.State, _ rune) { io.WriteString(f, r.String()) }
 
-// MarshalJSON encodes the status and the index, if there is one, as {"status_code":200,"index":7}.
+// MarshalJSON encodes the status and the index, if there is one, as in
+// {"status_code":200,"index":7}.
 func (r Response) MarshalJSON() ([]byte, error) {
 	return show.JSON(struct {
 		StatusCode int    `json:"status_code"`

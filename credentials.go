@@ -29,43 +29,51 @@ type Secret = secret.Secret
 // NewSecret returns text as a Secret.
 func NewSecret(text string) Secret { return secret.New(text) }
 
-// TLS configures which certificate the Client sends, and how it verifies the agent's certificate. The zero value sends no certificate and
-// trusts the authorities of the system.
+// TLS configures which certificate the Client sends, and how it verifies the agent's certificate.
+// The zero value sends no certificate and trusts the system's certificate authorities.
 //
-// Files are read again for each new connection, so that certificates can be replaced while the program runs. While a file cannot be used,
-// the Client keeps its previous content.
+// Files are read again for each new connection, so that certificates can be replaced while the
+// program runs. While a file cannot be used, the Client keeps its previous content.
 type TLS struct {
-	// These are the certificates of the authorities to trust in place of the system's, in PEM: a file (NOMAD_CACERT), a directory of files
-	// (NOMAD_CAPATH), or the certificates themselves. All of them are trusted. Other files in the directory are skipped, and
-	// CADir may also name a single file.
+	// CAFile, CADir and CAPEM give the certificate authorities to trust instead of the system's, in
+	// PEM format: as a file (NOMAD_CACERT), as a directory of files (NOMAD_CAPATH), or directly. If
+	// several are set, all of them are trusted. Files in CADir that contain no certificate are
+	// skipped, and CADir may also name a single file.
 	CAFile string `json:"ca_file,omitzero"`
 	CADir  string `json:"ca_dir,omitzero"`
 	CAPEM  []byte `json:"ca_pem,omitzero"`
 
-	// These are the certificate that the Client sends and its key, in PEM: as files (NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY), or as text. A
+	// CertFile and KeyFile name the client certificate and its key, in PEM format
+	// (NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY). CertPEM and KeyPEM give them directly. A
 	// certificate requires its key.
 	CertFile string `json:"cert_file,omitzero"`
 	KeyFile  string `json:"key_file,omitzero"`
 	CertPEM  []byte `json:"cert_pem,omitzero"`
 	KeyPEM   Secret `json:"key_pem,omitzero"`
 
-	// ServerName is the name that the agent's certificate must have (NOMAD_TLS_SERVER_NAME). The default is the host of the address.
+	// ServerName is the name that the agent's certificate must have (NOMAD_TLS_SERVER_NAME). The
+	// default is the host of the address.
 	//
-	// Nomad's own certificates, from "nomad tls cert create", have the name server.<region>.nomad or client.<region>.nomad. With
-	// client.<region>.nomad the Client accepts both, so that it can use all agents of a region.
+	// Nomad's own certificates, from "nomad tls cert create", have the name server.<region>.nomad
+	// or client.<region>.nomad. With client.<region>.nomad the Client accepts both, so that it can
+	// use all agents of a region.
 	ServerName string `json:"server_name,omitzero"`
 
-	// SkipVerify accepts any certificate (NOMAD_SKIP_VERIFY). Then anyone on the network path can read the token.
+	// SkipVerify makes the Client accept any certificate (NOMAD_SKIP_VERIFY). Anyone on the network
+	// path can then read the token.
 	SkipVerify bool `json:"skip_verify,omitzero"`
 
-	subfolders bool // CADir includes its subfolders, as NOMAD_CAPATH does
+	// subfolders makes the Client search the subdirectories of CADir too, as the nomad command does
+	// for NOMAD_CAPATH.
+	subfolders bool
 }
 
-// MarshalJSON encodes the fields that are set, with the names in their tags. CAPEM, CertPEM and KeyPEM are "<redacted>".
+// MarshalJSON encodes the fields that are set, under the names in their struct tags. CAPEM, CertPEM
+// and KeyPEM are replaced by "<redacted>".
 func (t TLS) MarshalJSON() ([]byte, error) {
 	type fields TLS
 	for _, path := range []*string{&t.CAFile, &t.CADir, &t.CertFile, &t.KeyFile} {
-		if secretPath.MatchString(*path) {
+		if secretAsPath.MatchString(*path) {
 			*path = show.Mark
 		}
 	}
@@ -76,8 +84,8 @@ func (t TLS) MarshalJSON() ([]byte, error) {
 	}{fields(t), NewSecret(string(t.CAPEM)), NewSecret(string(t.CertPEM))})
 }
 
-// UnmarshalJSON decodes the fields with the names in their tags, as from a configuration file. CAPEM, CertPEM and KeyPEM
-// are text.
+// UnmarshalJSON decodes the settings from JSON, such as a configuration file, using the names in
+// the struct tags. CAPEM, CertPEM and KeyPEM are read as plain strings, not as base64.
 func (t *TLS) UnmarshalJSON(data []byte) error {
 	type fields TLS
 	decoded := struct {
@@ -89,7 +97,8 @@ func (t *TLS) UnmarshalJSON(data []byte) error {
 		return err
 	}
 	*t = TLS(decoded.fields)
-	t.CAPEM, t.CertPEM = append([]byte(nil), decoded.CAPEM...), append([]byte(nil), decoded.CertPEM...)
+	t.CAPEM = append([]byte(nil), decoded.CAPEM...)
+	t.CertPEM = append([]byte(nil), decoded.CertPEM...)
 	return nil
 }
 
@@ -102,32 +111,34 @@ func (t TLS) Format(f fmt.State, _ rune) {
 // LogValue logs what MarshalJSON returns.
 func (t TLS) LogValue() slog.Value { return slog.StringValue(fmt.Sprint(t)) }
 
-// hasFiles reports whether there are files that can change.
+// hasFiles reports whether t names any files, whose contents can change while the program runs.
 func (t *TLS) hasFiles() bool { return t != nil && t.CAFile+t.CADir+t.CertFile+t.KeyFile != "" }
 
-// certificates are what the fields and files of a TLS hold.
-type certificates struct {
-	sources []source
+// A loadedTLS holds a TLS configuration together with the PEM data from which it was built.
+type loadedTLS struct {
+	sources []pemSource
 	config  *tls.Config
 }
 
-// source is PEM, with the field that it comes from and, if that names one, the file.
-type source struct{ field, path, text string }
+// A pemSource holds PEM text and its origin: the name of a field of TLS and, if the text was read
+// from a file, the file's path.
+type pemSource struct{ field, path, text string }
 
-// error returns an error that names the source.
-func (s source) error(err error) error {
+// error prefixes err with the source's field and path. It returns nil if err is nil.
+func (s pemSource) error(err error) error {
 	if s.path != "" {
 		err = named(s.path, err)
 	}
 	return named(s.field, err)
 }
 
-// sourceOf returns the PEM that the program gave in the field <name>PEM, or reads the file in <name>File.
-func sourceOf(name, path, given string) (source, error) {
+// loadPEM returns the PEM data for a pair of fields of TLS, such as CertPEM and CertFile for the
+// name "Cert". It uses the given text if there is any, and otherwise reads the file at path.
+func loadPEM(name, path, given string) (pemSource, error) {
 	if given != "" {
-		return source{field: name + "PEM", text: given}, nil
+		return pemSource{field: name + "PEM", text: given}, nil
 	}
-	s := source{field: name + "File", path: path}
+	s := pemSource{field: name + "File", path: path}
 	if path == "" {
 		return s, nil
 	}
@@ -136,18 +147,19 @@ func sourceOf(name, path, given string) (source, error) {
 	return s, named(s.field, err)
 }
 
-// read reads the files. As long as they do not change, the configuration is the same, and so its sessions are resumed. An
-// error begins with the name of a field.
-func (t *TLS) read(last certificates) (certificates, error) {
+// read reads the certificates and the key, and builds a TLS configuration from them. If they have
+// not changed, it returns last, whose session cache lets connections resume TLS sessions. An error
+// starts with the name of the field that caused it.
+func (t *TLS) read(last loadedTLS) (loadedTLS, error) {
 	authorities, err := t.authorities()
 	if err != nil {
 		return last, err
 	}
-	cert, err := sourceOf("Cert", t.CertFile, string(t.CertPEM))
+	cert, err := loadPEM("Cert", t.CertFile, string(t.CertPEM))
 	if err != nil {
 		return last, err
 	}
-	key, err := sourceOf("Key", t.KeyFile, t.KeyPEM.Reveal())
+	key, err := loadPEM("Key", t.KeyFile, t.KeyPEM.Reveal())
 	if err != nil {
 		return last, err
 	}
@@ -175,16 +187,17 @@ func (t *TLS) read(last certificates) (certificates, error) {
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
-	return certificates{sources, config}, nil
+	return loadedTLS{sources, config}, nil
 }
 
-// authorities returns the sources of the authorities to trust. There are none if the system's are.
-func (t *TLS) authorities() (found []source, err error) {
+// authorities returns the PEM data of the certificate authorities to trust. The result is empty if
+// the system's authorities are to be used.
+func (t *TLS) authorities() (found []pemSource, err error) {
 	if len(t.CAPEM) > 0 {
-		found = append(found, source{field: "CAPEM", text: string(t.CAPEM)})
+		found = append(found, pemSource{field: "CAPEM", text: string(t.CAPEM)})
 	}
 	if t.CAFile != "" {
-		file, err := sourceOf("CA", t.CAFile, "")
+		file, err := loadPEM("CA", t.CAFile, "")
 		if err != nil {
 			return nil, err
 		}
@@ -193,16 +206,17 @@ func (t *TLS) authorities() (found []source, err error) {
 	if t.CADir == "" {
 		return found, nil
 	}
-	if info, err := os.Stat(t.CADir); err == nil && info.Mode().IsRegular() { // The official client accepts a file too.
+	// Like the official client, accept a single file in place of a directory.
+	if info, err := os.Stat(t.CADir); err == nil && info.Mode().IsRegular() {
 		text, err := readFile(t.CADir)
 		if err != nil {
 			return nil, named("CADir", err)
 		}
-		return append(found, source{"CADir", t.CADir, text}), nil
+		return append(found, pemSource{"CADir", t.CADir, text}), nil
 	}
 	inFolder, err := t.authoritiesIn(t.CADir)
 	if err != nil {
-		return nil, named("CADir", withoutSecret(err))
+		return nil, named("CADir", redactPath(err))
 	}
 	if len(inFolder) == 0 {
 		return nil, named("CADir", fmt.Errorf("no file in %s can be read and has a PEM certificate", t.CADir))
@@ -210,8 +224,8 @@ func (t *TLS) authorities() (found []source, err error) {
 	return append(found, inFolder...), nil
 }
 
-// authoritiesIn returns the files with certificates in a folder.
-func (t *TLS) authoritiesIn(folder string) (found []source, err error) {
+// authoritiesIn returns the contents of the files in folder that contain certificates.
+func (t *TLS) authoritiesIn(folder string) (found []pemSource, err error) {
 	entries, err := os.ReadDir(folder)
 	for _, entry := range entries {
 		path := filepath.Join(folder, entry.Name())
@@ -219,39 +233,43 @@ func (t *TLS) authoritiesIn(folder string) (found []source, err error) {
 			inside, _ := t.authoritiesIn(path)
 			found = append(found, inside...)
 		}
-		text, _ := readFile(path) // a mounted secret has links to folders in it
+		// Skip entries that cannot be read, such as the links to directories in a mounted secret.
+		text, _ := readFile(path)
 		if strings.Contains(text, "-----BEGIN CERTIFICATE") {
-			found = append(found, source{"CADir", path, text})
+			found = append(found, pemSource{"CADir", path, text})
 		}
 	}
 	return found, err
 }
 
-// boundary is the first or last line of a PEM block.
-var boundary = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
+// pemBoundary matches the first or last line of a PEM block, and the white space around it.
+var pemBoundary = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
 
-// unescape undoes the escapes with which a secret manager writes PEM on one line, also if it has done so twice. PEM itself has no backslash.
-var unescape = strings.NewReplacer(`\\n`, "\n", `\\r`, "", `\n`, "\n", `\r`, "", `\/`, "/")
+// pemUnescaper removes the escapes that secret managers add to store PEM on one line, even if they
+// were applied twice. That is safe because PEM itself contains no backslashes.
+var pemUnescaper = strings.NewReplacer(`\\n`, "\n", `\\r`, "", `\n`, "\n", `\r`, "", `\/`, "/")
 
-// pem returns the text with each boundary on a line of its own. Files that were joined, pasted or quoted may not have that.
-func (s source) pem() []byte {
-	return []byte(boundary.ReplaceAllString(unescape.Replace(s.text), "\n$1\n"))
+// pem returns the source's text unescaped, and with each BEGIN and END marker on a line of its own.
+// Line breaks often get lost when files are concatenated, pasted or quoted.
+func (s pemSource) pem() []byte {
+	return []byte(pemBoundary.ReplaceAllString(pemUnescaper.Replace(s.text), "\n$1\n"))
 }
 
-// keyPair returns the certificate of the client with its key.
-func keyPair(cert, key source) (pair tls.Certificate, err error) {
+// keyPair parses the client certificate and its private key.
+func keyPair(cert, key pemSource) (pair tls.Certificate, err error) {
 	if _, err = cert.certificates(x509.ParseCertificate); err != nil {
 		return pair, err
 	}
 	pair, err = tls.X509KeyPair(cert.pem(), key.pem())
-	if is := whatIs(key.text); err != nil && is != isKey {
-		err = errors.New("want a PEM key" + is)
+	if description := describeContent(key.text); err != nil && description != describedAsKey {
+		err = errors.New("want a PEM key" + description)
 	}
 	return pair, key.error(err)
 }
 
-// certificates returns the certificates in a source. The last one may be cut, because the file is just being written.
-func (s source) certificates(parse func(der []byte) (*x509.Certificate, error)) (found []*x509.Certificate, err error) {
+// certificates parses the certificates in s. It returns an error if there are none, or if a block
+// is incomplete, as happens while the file is still being written.
+func (s pemSource) certificates(parse func(der []byte) (*x509.Certificate, error)) (found []*x509.Certificate, err error) {
 	blocks := 0
 	for block, rest := pem.Decode(s.pem()); block != nil; block, rest = pem.Decode(rest) {
 		blocks++
@@ -267,80 +285,87 @@ func (s source) certificates(parse func(der []byte) (*x509.Certificate, error)) 
 		return nil, s.error(errors.New("a certificate in it is cut or damaged"))
 	}
 	if len(found) == 0 {
-		return nil, s.error(errors.New("want a PEM certificate" + whatIs(s.text)))
+		return nil, s.error(errors.New("want a PEM certificate" + describeContent(s.text)))
 	}
 	return found, nil
 }
 
-// parseAuthority also accepts a negative serial number, which package x509 refuses and old authorities have. The serial number of an
-// authority plays no part when a certificate is verified.
+// parseAuthority is like x509.ParseCertificate, but also accepts a negative serial number, which
+// some old certificate authorities have. It overwrites such a number in der. That is harmless,
+// because an authority's serial number is not used to verify certificates.
 func parseAuthority(der []byte) (*x509.Certificate, error) {
 	var cert struct {
 		Signed struct{ Version, Serial asn1.RawValue }
 	}
 	_, err := asn1.Unmarshal(der, &cert)
 	if serial := cert.Signed.Serial.Bytes; err == nil && len(serial) > 0 && serial[0] > 127 {
-		serial[0] = 1 // which is a part of der
+		// serial points into der, so this makes the number in der positive.
+		serial[0] = 1
 	}
 	return x509.ParseCertificate(der)
 }
 
-// followed is what files hold. While they cannot be used, what they held before stays.
-type followed[T any] struct {
-	warn    func(why error) // when the files can no longer be used
+// A reloader holds a value that is read from files, and reads it again on demand. While the files
+// are unreadable or invalid, it keeps the last good value.
+type reloader[T any] struct {
+	// warn is called when a read fails and the previous one succeeded.
+	warn    func(err error)
 	read    func(last T) (T, error)
-	last    atomic.Pointer[reading[T]]
+	last    atomic.Pointer[snapshot[T]]
 	failing atomic.Bool
 }
 
-type reading[T any] struct {
+type snapshot[T any] struct {
 	value T
 	at    time.Time
 }
 
-// follow reads for the first time, which must succeed.
-func follow[T any](warn func(why error), read func(last T) (T, error)) (*followed[T], error) {
+// newReloader returns a reloader that has read its files once. Unlike later reads, this one must
+// succeed.
+func newReloader[T any](warn func(err error), read func(last T) (T, error)) (*reloader[T], error) {
 	var none T
 	value, err := read(none)
-	f := &followed[T]{warn: warn, read: read}
-	f.last.Store(&reading[T]{value, time.Now()})
-	return f, err
+	r := &reloader[T]{warn: warn, read: read}
+	r.last.Store(&snapshot[T]{value, time.Now()})
+	return r, err
 }
 
-// Recent returns what the files held within the last second.
-func (f *followed[T]) Recent() T {
-	if last := f.last.Load(); time.Since(last.at) < time.Second {
+// Recent returns the cached value if it is less than a second old, and otherwise calls Reload.
+func (r *reloader[T]) Recent() T {
+	if last := r.last.Load(); time.Since(last.at) < time.Second {
 		return last.value
 	}
-	return f.Reload()
+	return r.Reload()
 }
 
-// Reload returns what the files hold now.
-func (f *followed[T]) Reload() T {
-	last := f.last.Load().value
-	value, err := f.read(last)
+// Reload reads the files and returns their value, or the last good value if that fails.
+func (r *reloader[T]) Reload() T {
+	last := r.last.Load().value
+	value, err := r.read(last)
 	if err != nil {
 		value = last
 	}
-	if failed := f.failing.Swap(err != nil); err != nil && !failed {
-		f.warn(err)
+	if failed := r.failing.Swap(err != nil); err != nil && !failed {
+		r.warn(err)
 	}
-	f.last.Store(&reading[T]{value, time.Now()})
+	r.last.Store(&snapshot[T]{value, time.Now()})
 	return value
 }
 
-// secretPath finds a token or PEM that was given in place of a path. In base64, PEM begins with LS0tLS1C.
-var secretPath = regexp.MustCompile(`^[^/]*([0-9a-fA-F]{8}-[0-9a-fA-F]{4}-|eyJ|LS0tLS1C)|-----BEGIN`)
+// secretAsPath matches a token or PEM data that was given by mistake instead of a path. LS0tLS1C is
+// how PEM data starts when it is encoded in base64.
+var secretAsPath = regexp.MustCompile(`^[^/]*([0-9a-fA-F]{8}-[0-9a-fA-F]{4}-|eyJ|LS0tLS1C)|-----BEGIN`)
 
-// withoutSecret takes the path out of an error if it is a secret.
-func withoutSecret(err error) error {
-	if failed := (*fs.PathError)(nil); errors.As(err, &failed) && secretPath.MatchString(failed.Path) {
+// redactPath removes the path from a file error if the path looks like a secret.
+func redactPath(err error) error {
+	if failed := (*fs.PathError)(nil); errors.As(err, &failed) && secretAsPath.MatchString(failed.Path) {
 		return fmt.Errorf("want the path of a file, not its content: %w", failed.Err)
 	}
 	return err
 }
 
-// readFile reads a regular file. Others, such as a pipe, may block and cannot be read again.
+// readFile returns the text of a regular file, without a byte order mark. It rejects other kinds of
+// file, such as pipes, because they may block and cannot be read a second time.
 func readFile(path string) (string, error) {
 	info, err := os.Stat(path)
 	if err == nil && !info.Mode().IsRegular() {
@@ -348,16 +373,19 @@ func readFile(path string) (string, error) {
 	}
 	content, err := os.ReadFile(path)
 	text := string(content)
-	if strings.HasPrefix(text, "\xff\xfe") || strings.HasPrefix(text, "\xfe\xff") { // Windows saves UTF-16: ASCII and zeros
+	// Windows tools often save text as UTF-16. Tokens and PEM are ASCII, so dropping the zero bytes
+	// is enough to convert them.
+	if strings.HasPrefix(text, "\xff\xfe") || strings.HasPrefix(text, "\xfe\xff") {
 		text = strings.ReplaceAll(text[2:], "\x00", "")
 	}
-	return strings.TrimPrefix(text, "\ufeff"), withoutSecret(err)
+	return strings.TrimPrefix(text, "\ufeff"), redactPath(err)
 }
 
-// forms are what people save or paste in place of a token, a certificate or a key. The first that fits counts.
-var forms = []struct {
-	is   string
-	like *regexp.Regexp
+// contentKinds lists what people save or paste by mistake instead of a token, a certificate or a
+// key. The first pattern that matches is used.
+var contentKinds = []struct {
+	description string
+	pattern     *regexp.Regexp
 }{
 	{"empty", regexp.MustCompile(`^\s*$`)},
 	{"a key with a password", regexp.MustCompile(`-----BEGIN ENCRYPTED|Proc-Type: 4,ENCRYPTED`)},
@@ -375,23 +403,26 @@ var forms = []struct {
 	{"several words", regexp.MustCompile(`\S\s+\S`)},
 }
 
-const isKey = ", this is a private key" // what whatIs returns for one
+// describedAsKey is what describeContent returns for a private key.
+const describedAsKey = ", this is a private key"
 
-// whatIs says what a text looks like that cannot be used, such as ", this is JSON". It does not repeat the text.
-func whatIs(text string) string {
-	for _, form := range forms {
-		if form.like.MatchString(text) {
-			return ", this is " + form.is
+// describeContent says what text looks like, in the form of a suffix for an error message, such as
+// ", this is JSON". It returns "" if no pattern matches. It never quotes the text, which may be
+// secret.
+func describeContent(text string) string {
+	for _, kind := range contentKinds {
+		if kind.pattern.MatchString(text) {
+			return ", this is " + kind.description
 		}
 	}
 	return ""
 }
 
-// tokenOf returns the token that a text consists of.
-func tokenOf(text string) (string, error) {
+// parseToken returns text without surrounding white space, or an error if it cannot be a token.
+func parseToken(text string) (string, error) {
 	token := strings.TrimSpace(text)
-	if is := whatIs(token); is != "" {
-		return "", errors.New("want the secret ID of a token" + is)
+	if description := describeContent(token); description != "" {
+		return "", errors.New("want the secret ID of a token" + description)
 	}
-	return token, checkValue(token)
+	return token, checkHeaderValues(token)
 }

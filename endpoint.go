@@ -12,23 +12,39 @@ import (
 	"github.com/nomad-go/nomad/internal/lenient"
 )
 
-// endpoint describes an endpoint of the API.
+// An endpoint describes one endpoint of Nomad's API: how to call it, what it requires, and how to
+// decode its response.
 type endpoint struct {
-	name      string // of the method that calls it
-	method    string
-	path      string                           // escaped
-	role      string                           // required role of the agent, if any: server or client
-	acl       string                           // required ACL capability, if any
-	since     string                           // the Nomad version that added it, where supported agents may be older
-	limit     int64                            // default limit of a response in bytes; 0 stands for transport.SmallResponse
-	secrets   *regexp.Regexp                   // what of its messages is secret, if anything
-	unhealthy int                              // the status with which it sends its document if something is unhealthy
-	decode    func(body []byte, out any) error // nil stands for lenient.Decode
+	name   string // the name of the Go method that calls the endpoint
+	method string // the HTTP method
+	path   string // the URL path, already escaped
+	role   string // the role that the agent must have, if any: "server" or "client"
+	acl    string // the required ACL capability, if any
 
-	isAnyDocument bool // the program chooses what the response is decoded into, so nothing limits its values
+	// since, if not empty, is the Nomad version that added the endpoint. Older agents lack it.
+	since string
+
+	// maxSize is the default limit for the size of a response, in bytes. If it is zero,
+	// transport.SmallResponse is used.
+	maxSize int64
+
+	// secrets, if not nil, matches text that must be redacted from the endpoint's messages.
+	secrets *regexp.Regexp
+
+	// unhealthyStatus is the HTTP error status with which the endpoint still sends its normal
+	// document, to report that something is unhealthy.
+	unhealthyStatus int
+
+	// decode decodes the body of a response. If it is nil, lenient.Decode is used.
+	decode func(body []byte, out any) error
+
+	// isAnyDocument is set for Client.Do. There the caller chooses the type to decode into, so the
+	// number of values in the response is not limited.
+	isAnyDocument bool
 }
 
-// decodeResponse decodes the body of a response, which was read with a limit, into out.
+// decodeResponse decodes the body of a response into out and validates the result. limit is the
+// size limit with which the body was read. It also bounds the memory that decoding may use.
 func (ep *endpoint) decodeResponse(res *http.Response, body []byte, limit int64, out any) error {
 	decode := ep.decode
 	if decode == nil {
@@ -42,7 +58,8 @@ func (ep *endpoint) decodeResponse(res *http.Response, body []byte, limit int64,
 		err = decode(body, out)
 	}
 	if result, ok := out.(interface{ check() error }); err == nil && ok {
-		err = result.check() // whether it is the document of the endpoint
+		// Valid JSON is not enough: the document must have the shape that this endpoint sends.
+		err = result.check()
 	}
 	if err != nil {
 		return fmt.Errorf("%w: status %d, content type %q: %w", ErrInvalidResponse, res.StatusCode, res.Header.Get("Content-Type"), err)
@@ -50,7 +67,8 @@ func (ep *endpoint) decodeResponse(res *http.Response, body []byte, limit int64,
 	return nil
 }
 
-// decodeAny decodes the response to Do as encoding/json does.
+// decodeAny decodes a response for Client.Do, using encoding/json. It copies the raw body if out is
+// a *[]byte, and does nothing if out is nil.
 func decodeAny(body []byte, out any) error {
 	switch out := out.(type) {
 	case nil:
@@ -59,7 +77,9 @@ func decodeAny(body []byte, out any) error {
 		*out = bytes.Clone(body)
 		return nil
 	}
-	decoded := reflect.New(reflect.TypeOf(out).Elem()) // it replaces what out held
+	// Decode into a new value, so that the result replaces the old contents of out instead of being
+	// merged with them, and so that an error leaves out unchanged.
+	decoded := reflect.New(reflect.TypeOf(out).Elem())
 	if err := json.Unmarshal(body, decoded.Interface()); err != nil {
 		return err
 	}
@@ -67,7 +87,8 @@ func decodeAny(body []byte, out any) error {
 	return nil
 }
 
-// decodeWrite decodes the response to a write, which can succeed without a body, as when a variable is deleted.
+// decodeWrite is like decodeAny, but also accepts an empty body. Some writes, such as deleting a
+// variable, succeed without sending one.
 func decodeWrite(body []byte, out any) error {
 	if _, isRaw := out.(*[]byte); !isRaw && len(body) == 0 {
 		body = []byte("null")
@@ -75,7 +96,8 @@ func decodeWrite(body []byte, out any) error {
 	return decodeAny(body, out)
 }
 
-// decodeEmpty accepts an empty body. Anything else is not from the agent.
+// decodeEmpty checks the response of an endpoint that returns no data. A body with any content
+// cannot have come from the agent, so it is an error.
 func decodeEmpty(body []byte, _ any) error {
 	switch string(bytes.TrimSpace(body)) {
 	case "", "null", "{}":

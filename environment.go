@@ -9,16 +9,17 @@ import (
 	"github.com/nomad-go/nomad/internal/environment"
 )
 
-// FromEnvironment configures the Client from the variables that the nomad command reads. Empty variables change nothing.
+// FromEnvironment configures the Client from the variables that the nomad command reads. Empty
+// variables are ignored.
 //
 //   - NOMAD_ADDR, the address of the agent, or several separated by commas as for WithAddresses
 //   - NOMAD_TOKEN, NOMAD_REGION and NOMAD_NAMESPACE
 //   - NOMAD_HTTP_AUTH, the user and password for a proxy, as user:password
-//   - NOMAD_CACERT, or NOMAD_CAPATH if that is not set, NOMAD_CLIENT_CERT, NOMAD_CLIENT_KEY, NOMAD_TLS_SERVER_NAME and
-//     NOMAD_SKIP_VERIFY, for TLS
+//   - NOMAD_CACERT, or NOMAD_CAPATH if that is not set, NOMAD_CLIENT_CERT, NOMAD_CLIENT_KEY,
+//     NOMAD_TLS_SERVER_NAME and NOMAD_SKIP_VERIFY, for TLS
 //
-// In a task that has a workload identity and no NOMAD_ADDR, it uses the socket of the task API: NOMAD_UNIX_ADDR, or before Nomad 1.10.3
-// ${NOMAD_SECRETS_DIR}/api.sock.
+// In a task that has a workload identity and no NOMAD_ADDR, it uses the socket of the task API:
+// NOMAD_UNIX_ADDR, or before Nomad 1.10.3 ${NOMAD_SECRETS_DIR}/api.sock.
 func FromEnvironment() Option { return fromVariables(nil) }
 
 func init() {
@@ -40,7 +41,7 @@ func fromVariables(vars environment.Variables) Option {
 		}
 		set("NOMAD_TOKEN", func(token string) error {
 			err := s.setToken(token)
-			s.environment = s.config.Token.Fixed
+			s.envToken = s.config.Token.Fixed
 			return err
 		})
 		set("NOMAD_REGION", func(region string) error { return WithRegion(region)(s) })
@@ -57,7 +58,7 @@ func fromVariables(vars environment.Variables) Option {
 	}
 }
 
-// setTLSVariables configures TLS if any of the variables for it is set.
+// setTLSVariables configures TLS if any of the TLS environment variables is set.
 func (s *settings) setTLSVariables(vars environment.Variables) error {
 	t := TLS{
 		CAFile:     vars.Get("NOMAD_CACERT"),
@@ -90,14 +91,14 @@ func (s *settings) setTLSVariables(vars environment.Variables) error {
 	s.tlsConfig = nil
 	s.tlsSource = tlsVariablesIn(vars)
 	s.connectionOptions = append(s.connectionOptions, "FromEnvironment with TLS variables")
-	_, err := t.read(certificates{})
+	_, err := t.read(loadedTLS{})
 	if field, ok := errors.AsType[*namedError](err); ok {
 		err = named(vars.Source(tlsVariables[field.name]), field.err)
 	}
 	return errors.Join(skipErr, err)
 }
 
-// tlsVariablesIn lists the variables for TLS that are set, for use in a message.
+// tlsVariablesIn lists the TLS variables that are set, for use in a message.
 func tlsVariablesIn(vars environment.Variables) string {
 	var sources []string
 	for _, name := range []string{

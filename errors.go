@@ -20,16 +20,16 @@ var (
 	ErrUnavailable = transport.ErrUnavailable
 
 	// ErrOutcomeUnknown reports that a write has failed, but may have taken effect, or may still do
-	// so. Look at the result before you repeat it. If the error of a write is not an
+	// so. Check whether it did before you repeat it. If the error of a write is not an
 	// ErrOutcomeUnknown, the write was not made and you may repeat it.
 	//
-	// It comes together with the reason, which is often [ErrUnavailable], so test for it first.
-	// Requests that only read, such as GET, plan and search, are not writes. For errors of Nomad's
-	// official client, use [Classify].
+	// Such an error also matches its cause, which is often [ErrUnavailable], so test for
+	// ErrOutcomeUnknown first. Requests that only read, such as GET, plan and search, are not
+	// writes. For errors of Nomad's official client, use [Classify].
 	ErrOutcomeUnknown = transport.ErrOutcomeUnknown
 
-	// ErrInvalidArgument reports an argument that this package or the agent refused, such as an ID that
-	// is cut short, an invalid job, or a dispatch with the wrong meta keys.
+	// ErrInvalidArgument reports an argument that this package or the agent refused, such as a
+	// truncated ID, an invalid job, or a dispatch with the wrong meta keys.
 	ErrInvalidArgument = transport.ErrInvalidArgument
 
 	// ErrPermissionDenied reports that the request requires another ACL token, that the agent's
@@ -49,9 +49,10 @@ var (
 	ErrNotFound = transport.ErrNotFound
 
 	// ErrConflict reports that Nomad refused a write because the object is not in the expected
-	// state: a job has another index than EnforceIndex requires, a check-and-set of a variable
+	// state: a job's index is not the one that EnforceIndex requires, a check-and-set of a variable
 	// failed, or a lock is held by somebody else. Nothing was written, unless the error is also an
-	// [ErrOutcomeUnknown]: then an earlier attempt of the same call may have succeeded and caused the conflict.
+	// [ErrOutcomeUnknown]: then an earlier attempt of the same call may have succeeded and caused
+	// the conflict.
 	ErrConflict = transport.ErrConflict
 
 	// ErrServerOnly reports that only a server can answer the request, and that the agent is not a
@@ -71,7 +72,8 @@ var (
 	ErrTooManyRequests = transport.ErrTooManyRequests
 
 	// ErrUnsupported reports that the agent's version or edition of Nomad cannot do what was
-	// requested, or that only another agent can, as for the stored log of another server.
+	// requested, or that the request must go to a different agent, as for the stored log of another
+	// server.
 	ErrUnsupported = transport.ErrUnsupported
 
 	// ErrUnhealthy reports that an agent considers itself unhealthy, or that Autopilot considers
@@ -85,7 +87,7 @@ var (
 	ErrResponseTooLarge = transport.ErrResponseTooLarge
 
 	// ErrInvalidResponse reports a response that is not from Nomad's API or is damaged: it is
-	// empty, cut short, or not the JSON document of the endpoint.
+	// empty, truncated, or not the JSON document that the endpoint sends.
 	ErrInvalidResponse = transport.ErrInvalidResponse
 
 	// ErrNotApplied reports that the agent accepted an update and did not apply it.
@@ -108,16 +110,18 @@ var (
 	ErrClosed = transport.ErrClosed
 )
 
-// APIError is a response that reports a failure. Use [errors.Is] to find out what it means. Its
-// fields are for people and logs.
+// An APIError describes a response that reports a failure. Use [errors.Is] to find out what it
+// means. Its fields are meant for messages and logs.
 type APIError struct {
 	Method     string // the HTTP method, such as PUT
 	Address    string // the agent's address, such as http://127.0.0.1:4646
-	Path       string // the path below the address, without the query
-	StatusCode int    // the HTTP status; it can be 200, as for ErrJoinFailed
+	Path       string // the request's path relative to Address, without the query
+	StatusCode int    // the HTTP status, which can be 200, as it is for ErrJoinFailed
 	Message    string // the agent's message on one line, at most 1 KiB, without the Client's secrets
 
-	body  *string // package fmt never prints what a pointer to a string points to
+	// body is a pointer so that package fmt prints its address and not the secrets that it may
+	// contain.
+	body  *string
 	hint  string
 	kinds []error
 }
@@ -126,9 +130,9 @@ func newAPIError(e *transport.StatusError) error {
 	return &APIError{Method: e.Method, Address: e.Address, Path: e.Path, StatusCode: e.StatusCode, Message: e.Message, body: e.Body, hint: e.Hint, kinds: e.Kinds}
 }
 
-// public makes an APIError of an error of the transport that is a response. It returns any other
-// error as it is.
-func public(err error) error {
+// publicError converts a *transport.StatusError to an *APIError. It returns any other error
+// unchanged.
+func publicError(err error) error {
 	if response, ok := err.(*transport.StatusError); ok {
 		return newAPIError(response)
 	}
@@ -140,8 +144,8 @@ func (e *APIError) Error() string {
 	return (&transport.StatusError{Method: e.Method, Address: e.Address, Path: e.Path, StatusCode: e.StatusCode, Message: e.Message, Hint: e.hint, Kinds: e.kinds}).Error()
 }
 
-// Body returns the body of the response. For a variable that somebody else has changed at the same
-// time (status 409), it is the current variable with its secrets.
+// Body returns the body of the response. After a conflicting write to a variable (status 409), the
+// body contains the current variable, including its secrets.
 func (e *APIError) Body() []byte {
 	if e.body == nil {
 		return nil
@@ -149,14 +153,14 @@ func (e *APIError) Body() []byte {
 	return []byte(*e.body)
 }
 
-// Is reports whether the response means target, one of the errors of this package.
+// Is reports whether the error matches target, which is one of the errors of this package.
 func (e *APIError) Is(target error) bool { return slices.Contains(e.kinds, target) }
 
 // LogValue logs what Error returns.
 func (e APIError) LogValue() slog.Value { return slog.StringValue(e.Error()) }
 
-// MarshalJSON encodes the fields and the meanings of the error. Its meanings are the errors that Is
-// matches, without "nomad: ".
+// MarshalJSON encodes the error's fields as JSON. The list "meanings" holds the messages of the
+// errors that Is matches, without the prefix "nomad: ".
 //
 //	{"method":"GET","address":"http://127.0.0.1:4646","path":"/v1/agent/self","status_code":403,
 //	 "message":"Permission denied","meanings":["permission denied"]}
@@ -188,7 +192,7 @@ func (e APIError) MarshalJSON() ([]byte, error) {
 // a Client, it is returned as it is.
 //
 // The result is an [ErrOutcomeUnknown] unless err proves that nothing was done. Classify cannot see
-// which call has failed, so ignore that meaning after a read.
+// which call has failed, so ignore ErrOutcomeUnknown if the call was a read.
 func Classify(err error) error {
 	if err == nil || errors.As(err, new(*argumentError)) || errors.As(err, new(*APIError)) {
 		return err
@@ -196,7 +200,8 @@ func Classify(err error) error {
 	return transport.Classify(err)
 }
 
-// invalidArgument refuses an argument before a request is sent.
+// invalidArgument returns an ErrInvalidArgument for an argument that the named function rejects
+// before it sends the request.
 func invalidArgument(call, format string, args ...any) error {
 	return &argumentError{"nomad: " + call + ": " + fmt.Sprintf(format, args...)}
 }
@@ -206,7 +211,8 @@ type argumentError struct{ text string }
 func (e *argumentError) Error() string        { return e.text }
 func (e *argumentError) Is(target error) bool { return target == ErrInvalidArgument }
 
-// namedError is an error with the name of the option, variable, field or file that it is about.
+// A namedError prefixes an error with the name of the option, variable, field or file that caused
+// it.
 type namedError struct {
 	name string
 	err  error
@@ -215,7 +221,7 @@ type namedError struct {
 func (e *namedError) Error() string { return e.name + ": " + e.err.Error() }
 func (e *namedError) Unwrap() error { return e.err }
 
-// named adds a name to an error, if there is one.
+// named wraps err in a namedError. It returns nil if err is nil.
 func named(name string, err error) error {
 	if err == nil {
 		return nil

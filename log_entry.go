@@ -17,7 +17,7 @@ import (
 // LogLevel is the level of a log entry.
 type LogLevel string
 
-// The levels of log entries, from the most verbose.
+// These are the log levels, from the most verbose to the least.
 const (
 	LevelTrace LogLevel = "trace"
 	LevelDebug LogLevel = "debug"
@@ -26,18 +26,21 @@ const (
 	LevelError LogLevel = "error"
 )
 
-// logLevels has the levels from the most verbose, and last the value of the setting log_level with which an agent logs nothing.
+// logLevels lists the levels from the most verbose to the least. The last one, "off", is the
+// log_level setting with which an agent logs nothing.
 var logLevels = []LogLevel{LevelTrace, LevelDebug, LevelInfo, LevelWarn, LevelError, "off"}
 
-// Includes reports whether a log of this level has the entries of another level. LevelInfo includes itself, LevelWarn and LevelError.
+// Includes reports whether a log at level l contains entries of the level other. For example,
+// LevelInfo includes itself, LevelWarn and LevelError.
 //
-// The result is false if either of them is not a level in lower case: see [ParseLogLevel].
+// The result is false unless both are known levels in lower case. Use [ParseLogLevel] to normalize
+// a level.
 func (l LogLevel) Includes(other LogLevel) bool {
 	lowest := slices.Index(logLevels, l)
 	return lowest >= 0 && slices.Contains(logLevels[lowest:], other)
 }
 
-// ParseLogLevel returns the level that a value of Nomad's setting log_level stands for. Upper and lower case are the same.
+// ParseLogLevel parses a value of Nomad's log_level setting, ignoring case.
 func ParseLogLevel(name string) (LogLevel, error) {
 	level := LogLevel(strings.ToLower(strings.TrimSpace(name)))
 	switch {
@@ -49,31 +52,43 @@ func ParseLogLevel(name string) (LogLevel, error) {
 	return "", invalidArgument("ParseLogLevel", "%q: want trace, debug, info, warn or error", name)
 }
 
-// LogEntry is an entry of a log.
+// A LogEntry is one entry in an agent's log.
 type LogEntry struct {
-	Time    time.Time `json:"time,omitzero"`    // zero if the line has none
-	Level   LogLevel  `json:"level,omitempty"`  // empty if the line has none
-	Module  string    `json:"module,omitempty"` // the part of Nomad that wrote it, such as nomad.raft
-	Message string    `json:"message"`          // the message, or the whole line if the line is not an entry of Nomad's log
+	// Time is when the entry was written. It is zero if the line has no timestamp.
+	Time time.Time `json:"time,omitzero"`
 
-	// Fields has the other fields of the entry, if the log is in JSON. In a log in text they are a part of Message. A value is a string,
-	// bool, nil or json.Number, or a json.RawMessage for a list or an object.
+	// Level is the entry's log level. It is empty if the line has no level.
+	Level LogLevel `json:"level,omitempty"`
+
+	// Module is the part of Nomad that wrote the entry, such as nomad.raft.
+	Module string `json:"module,omitempty"`
+
+	// Message is the entry's message, or the whole line if the line is not in Nomad's log format.
+	Message string `json:"message"`
+
+	// Fields holds the entry's other fields if the log is in JSON format. In a text log they are
+	// part of Message. Each value is a string, a bool, nil or a json.Number, or a json.RawMessage
+	// for a list or an object.
 	//
-	// With MonitorOptions.Location, the field @caller has the source file and line, also in a log in text.
+	// With MonitorOptions.Location, the field @caller holds the source file and line, even in a
+	// text log.
 	Fields map[string]any `json:"fields,omitempty"`
 }
 
-// MarshalJSON encodes the entry with the names in its tags.
+// MarshalJSON encodes the entry as JSON, using the names in its struct tags.
 func (e LogEntry) MarshalJSON() ([]byte, error) {
-	type entry LogEntry // so that package json/v2 does not take a json.Number for a string
+	// Always encode with encoding/json, because json/v2 would write a json.Number as a string.
+	type entry LogEntry
 	return json.Marshal(entry(e))
 }
 
-// Continues reports whether the line belongs to the entry before it, as most lines of a stack trace or of a long error do.
-func (e LogEntry) Continues() bool { return e.Level == "" && continues.MatchString(e.Message) }
+// Continues reports whether the line belongs to the entry before it, as most lines of a stack trace
+// or of a long error do.
+func (e LogEntry) Continues() bool { return e.Level == "" && continuationLine.MatchString(e.Message) }
 
-// continues matches a line that is empty or indented, maybe behind what journalctl puts before it.
-var continues = regexp.MustCompile(`^([^\]]*\]: )?(\s|$)`)
+// continuationLine matches a line that is empty or indented, optionally after the prefix that
+// journalctl adds.
+var continuationLine = regexp.MustCompile(`^([^\]]*\]: )?(\s|$)`)
 
 // String returns the entry on one line, as in Nomad's log.
 func (e LogEntry) String() string {
@@ -111,14 +126,17 @@ func (e LogEntry) String() string {
 	return b.String()
 }
 
-// parseEntry reads a line as Nomad's logger writes it, in JSON or as text. Of any other line only Message is set.
+// parseEntry parses a line that Nomad's logger wrote, in JSON or text format. For any other line,
+// it returns an entry in which only Message is set.
 func parseEntry(line string) LogEntry {
-	_, inJournal, _ := strings.Cut(line, "]: ") // behind the date in any language, the host and the process
+	// journalctl prefixes each line with the date, the host and "process[pid]: ". The date can be
+	// in any language, so look only for the end of the prefix.
+	_, inJournal, _ := strings.Cut(line, "]: ")
 	for _, text := range []string{line, inJournal} {
 		parse := parseText
 		text = strings.TrimLeft(text, " ")
 		if strings.HasPrefix(text, "{") {
-			parse = parseObject
+			parse = parseJSON
 		}
 		if e, ok := parse(text); ok {
 			return e
@@ -129,10 +147,13 @@ func parseEntry(line string) LogEntry {
 
 var textLevels = map[string]LogLevel{"[TRACE": LevelTrace, "[DEBUG": LevelDebug, "[INFO": LevelInfo, "[WARN": LevelWarn, "[ERROR": LevelError}
 
-// parseText reads an entry such as "2026-01-02T15:04:05.000Z [INFO]  agent/http.go:12: http: request complete: method=GET", in
-// which log_include_location adds the file and line.
+// parseText parses an entry in text format. The file and line in this example are present only with
+// log_include_location:
+//
+//	2026-01-02T15:04:05.000Z [INFO]  agent/http.go:12: http: request complete: method=GET
 func parseText(text string) (e LogEntry, ok bool) {
-	if !strings.HasPrefix(text, "[") { // An agent that leaves out entries says so without a time.
+	// The timestamp is optional, because an agent's warning about dropped entries has none.
+	if !strings.HasPrefix(text, "[") {
 		at, rest, _ := strings.Cut(text, " ")
 		var err error
 		if e.Time, err = time.Parse("2006-01-02T15:04:05Z0700", at); err != nil {
@@ -141,20 +162,23 @@ func parseText(text string) (e LogEntry, ok bool) {
 		text = rest
 	}
 	level, text, _ := strings.Cut(text, "] ")
-	e.Level, e.Message = textLevels[level], strings.TrimLeft(text, " ")
+	e.Level = textLevels[level]
+	e.Message = strings.TrimLeft(text, " ")
 	word, rest, found := strings.Cut(e.Message, ": ")
 	if strings.Contains(word, ".go:") && !strings.Contains(word, " ") {
-		e.Fields, e.Message = map[string]any{"@caller": word}, rest
+		e.Fields = map[string]any{"@caller": word}
+		e.Message = rest
 		word, rest, found = strings.Cut(rest, ": ")
 	}
-	const inModule = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-"
-	if found && word != "" && strings.Trim(word, inModule) == "" {
-		e.Module, e.Message = word, rest
+	const moduleChars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-"
+	if found && word != "" && strings.Trim(word, moduleChars) == "" {
+		e.Module = word
+		e.Message = rest
 	}
 	return e, e.Level != ""
 }
 
-func parseObject(text string) (e LogEntry, ok bool) {
+func parseJSON(text string) (e LogEntry, ok bool) {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal([]byte(text), &fields) != nil {
 		return e, false

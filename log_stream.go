@@ -15,42 +15,47 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// LogStream is the log of an agent, which is read while it arrives. Use either Read, Lines or Entries, and close it at the end. A loop over
-// Lines or Entries closes it.
+// A LogStream reads an agent's log as it arrives. Use only one of Read, Lines and Entries, and
+// close the stream when you are done. A loop over Lines or Entries closes it automatically.
 //
-// It ends with its context. If nothing arrives for 10 s, it ends with ErrStreamStalled.
+// The stream ends when its context does. If nothing arrives for 10 s, it ends with
+// ErrStreamStalled.
 type LogStream struct {
 	stream *stream
-	text   *bufio.Reader // what the frames of the stream have
+	text   *bufio.Reader // the text of the log, extracted from the stream's frames
 }
 
-// The limits of a line and of an entry in bytes; a longer one is split. The longest entries have the URL of a request, up to 1 MiB, in which JSON can write six
-// bytes for one.
+// Lines splits a line that is longer than maxLine bytes, and Entries one that is longer than
+// maxEntry. The longest entries contain a request's URL, which can be 1 MiB long, and JSON escapes
+// can make it six times as long.
 const (
 	maxLine  = 64 << 10
 	maxEntry = 8 << 20
 )
 
-// Read reads the log as the agent wrote it: lines of text, or lines of JSON with MonitorOptions.JSON. At the end of a stored log it returns
-// io.EOF.
+// Read reads the log as the agent wrote it: lines of text, or lines of JSON with
+// MonitorOptions.JSON. At the end of a stored log it returns io.EOF.
 func (l *LogStream) Read(p []byte) (int, error) {
-	if err := l.stream.ended(); err != nil {
+	if err := l.stream.contextErr(); err != nil {
 		return 0, err
 	}
 	return l.text.Read(p)
 }
 
-// Close ends the stream and closes its connection. It can be called more than once, and from another goroutine. A Read in progress then
-// fails with ErrClosed, and a loop over Lines or Entries ends. The error is always nil.
+// Close ends the stream and closes its connection. It can be called more than once, and from
+// another goroutine. A Read in progress then fails with ErrClosed, and a loop over Lines or Entries
+// ends. The error is always nil.
 func (l *LogStream) Close() error { return l.stream.Close() }
 
-// Date returns when the agent began to send the log, by its own clock and in whole seconds. It is zero if the response does not say so.
+// Date returns the time at which the agent started sending the log, on the agent's clock and in
+// whole seconds. It is zero if the response has no Date header.
 func (l *LogStream) Date() time.Time { return l.stream.date }
 
 // Address returns the address of the agent that sends the log, such as http://127.0.0.1:4646.
 func (l *LogStream) Address() string { return l.stream.request.call.Address() }
 
-// Lines returns the lines of the log without their line breaks. A line that is longer than 64 KiB is split.
+// Lines returns the lines of the log without their line breaks. A line that is longer than 64 KiB
+// is split.
 func (l *LogStream) Lines() iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		defer l.Close()
@@ -69,10 +74,11 @@ func (l *LogStream) lines(limit int, yield func(string, error) bool) {
 }
 
 func (l *LogStream) readLine(limit int) (string, error) {
-	if err := l.stream.ended(); err != nil {
+	if err := l.stream.contextErr(); err != nil {
 		return "", err
 	}
-	part, isLonger, err := l.text.ReadLine() // of maxLine bytes at most
+	// ReadLine returns at most maxLine bytes, which is the size of the reader's buffer.
+	part, isLonger, err := l.text.ReadLine()
 	if !isLonger || limit <= maxLine {
 		return string(part), err
 	}
@@ -81,14 +87,16 @@ func (l *LogStream) readLine(limit int) (string, error) {
 		part, isLonger, err = l.text.ReadLine()
 		line = append(line, part...)
 	}
-	return string(line), nil // An error comes again in place of the next line.
+	// If a read failed, return the partial line now. The next call gets the error again.
+	return string(line), nil
 }
 
 // String returns the name of the type.
 func (l *LogStream) String() string { return "nomad.LogStream" }
 
-// Entries returns the entries of the log. Set MonitorOptions.JSON to get all fields. For a line that is not an entry, such as a line of a
-// stack trace, only Message is set: see [LogEntry.Continues].
+// Entries returns the entries of the log. Set MonitorOptions.JSON to get all fields. For a line
+// that is not an entry, such as a line of a stack trace, only Message is set: see
+// [LogEntry.Continues].
 func (l *LogStream) Entries() iter.Seq2[LogEntry, error] {
 	return func(yield func(LogEntry, error) bool) {
 		defer l.Close()
@@ -99,7 +107,8 @@ func (l *LogStream) Entries() iter.Seq2[LogEntry, error] {
 			if !strings.Contains(line, "\x00") {
 				return yield(parseEntry(line), nil)
 			}
-			// After a power failure, a log file can have zeros in place of its last bytes, and the next entry directly behind them.
+			// After a power failure, a log file can end in zero bytes, and the agent appends its
+			// next entry directly after them.
 			for part := range strings.FieldsFuncSeq(line, func(r rune) bool { return r == 0 }) {
 				if !yield(parseEntry(part), nil) {
 					return false
@@ -110,30 +119,31 @@ func (l *LogStream) Entries() iter.Seq2[LogEntry, error] {
 	}
 }
 
-// maxFrame is the limit of a frame in bytes. Agents send frames of about 90 kB at most.
+// maxFrame is the maximum size of a frame in bytes. Agents send frames of at most about 90 kB.
 const maxFrame = 1 << 20
 
-// frames reads the text of a log out of its frames: JSON objects that have a piece of it, or none as a heartbeat.
-type frames struct {
+// A frameReader extracts the text of a log from a stream of frames. Each frame is a JSON object
+// that contains a piece of the text, or no text if it is a heartbeat.
+type frameReader struct {
 	stream  *stream
-	endless bool
-	limited io.LimitedReader // of the response, for a frame
+	isLive  bool
+	limited io.LimitedReader // the response body, limited to maxFrame bytes per frame
 	decoder *jsontext.Decoder
 	frame   struct{ Data []byte }
-	unread  []byte // of the frame
+	unread  []byte // the part of the current frame that Read has not returned yet
 }
 
-func newFrames(s *stream, body io.Reader, endless bool) *frames {
-	f := &frames{stream: s, endless: endless}
+func newFrameReader(s *stream, body io.Reader, isLive bool) *frameReader {
+	f := &frameReader{stream: s, isLive: isLive}
 	f.limited.R = body
 	f.decoder = jsontext.NewDecoder(&f.limited, jsontext.AllowInvalidUTF8(true))
 	return f
 }
 
-func (f *frames) Read(p []byte) (int, error) {
+func (f *frameReader) Read(p []byte) (int, error) {
 	for len(f.unread) == 0 {
 		if err := f.next(); err != nil {
-			return 0, public(err)
+			return 0, publicError(err)
 		}
 	}
 	n := copy(p, f.unread)
@@ -141,11 +151,12 @@ func (f *frames) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next reads a frame.
-func (f *frames) next() error {
+// next reads the next frame and stores its text in f.unread.
+func (f *frameReader) next() error {
 	f.stream.watchdog.Await()
 	defer f.stream.watchdog.Arrived()
-	f.limited.N, f.frame.Data = maxFrame, f.frame.Data[:0]
+	f.limited.N = maxFrame
+	f.frame.Data = f.frame.Data[:0]
 	if err := jsonv2.UnmarshalDecode(f.decoder, &f.frame); err != nil {
 		return f.error(err)
 	}
@@ -153,18 +164,19 @@ func (f *frames) next() error {
 	return nil
 }
 
-// error gives the error of a frame its meaning.
-func (f *frames) error(err error) error {
+// error converts an error from decoding a frame into the error that callers see, such as
+// ErrStreamEnded or ErrInvalidResponse.
+func (f *frameReader) error(err error) error {
 	malformed := errors.As(err, new(*jsontext.SyntacticError)) || errors.As(err, new(*jsonv2.SemanticError))
 	lost := ErrInvalidResponse
-	if f.endless {
+	if f.isLive {
 		lost = ErrStreamEnded
 	}
 	switch {
 	case f.stream.watchdog.Err() != nil:
 	case f.limited.N == 0:
 		err = fmt.Errorf("%w: a frame is larger than %d bytes", ErrInvalidResponse, maxFrame)
-	case err == io.EOF && !f.endless:
+	case err == io.EOF && !f.isLive:
 		return io.EOF
 	case err == io.EOF:
 		err = ErrStreamEnded
@@ -176,13 +188,16 @@ func (f *frames) error(err error) error {
 	return f.stream.error(err)
 }
 
-// messageError makes an error of what the log has in place of a frame, such as the agent's message about a failure.
-func (f *frames) messageError(err error) error {
+// messageError returns the error for a stream that contains other text instead of a frame. That
+// text is often the agent's own error message.
+func (f *frameReader) messageError(err error) error {
 	rest, _ := io.ReadAll(&f.limited)
 	text := string(f.decoder.UnreadBuffer()) + string(rest)
 	r := f.stream.request
 	if kinds, _ := r.call.Endpoint.Classify(http.StatusInternalServerError, text); kinds != nil {
-		return r.call.NewError(http.StatusInternalServerError, text, kinds...) // no APIError yet: the transport gets the error of the first frame
+		// If this is the first frame, the error goes back to the transport, which needs its own
+		// error type. It is converted to an APIError later.
+		return r.call.NewError(http.StatusInternalServerError, text, kinds...)
 	}
 	return r.error(fmt.Errorf("%w: in place of a frame the log has %.200q: %w", ErrInvalidResponse, text, err))
 }

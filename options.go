@@ -19,41 +19,51 @@ import (
 
 // These are the defaults of the options with the same names.
 const (
-	DefaultAddress         = "http://127.0.0.1:4646" // https if TLS is configured
+	DefaultAddress         = "http://127.0.0.1:4646" // the scheme is https if TLS is configured
 	DefaultTimeout         = 30 * time.Second
 	DefaultMaxConns        = 64
-	DefaultMaxResponseSize = 64 << 20 // bytes, for Members and Client.Do
+	DefaultMaxResponseSize = 64 << 20 // the limit in bytes for Members and Client.Do
 	DefaultRetries         = 4
 )
 
 // Option configures a Client. Options are applied in order, and a later one replaces the value of
-// an earlier one. Only the wrappers of [WithTransport] add up. White space around addresses,
-// tokens, names and paths is ignored.
+// an earlier one. The exception is [WithTransport], whose wrappers accumulate. White space around
+// addresses, tokens, names and paths is ignored.
 type Option func(*settings) error
 
-// settings are what options set.
+// settings holds the configuration that a Client's options produce.
 type settings struct {
-	config transport.Config // its addresses may have no scheme until all options are applied
+	// config configures the transport. Its addresses may lack a scheme until all options have been
+	// applied.
+	config transport.Config
 
-	given       string // the token of an option before WithTokenFile
-	environment string // the token in NOMAD_TOKEN, as FromEnvironment read it
-	addressAuth string // the header Authorization, if it comes from a user and password in the address
+	// optionToken is the token that an earlier option in the same list has set, and envToken is the
+	// value of NOMAD_TOKEN that FromEnvironment read. WithTokenFile treats both as previous tokens
+	// of its file, so that they are replaced in requests once they have expired.
+	optionToken string
+	envToken    string
 
-	// What follows takes effect when connections are made.
+	// addressAuth is the value of the Authorization header if that was derived from a user and
+	// password in the address.
+	addressAuth string
+
+	// The following fields determine how connections are made.
 	tls        *TLS
 	tlsConfig  *tls.Config
-	tlsSource  string // the option or the variables that have set tls or tlsConfig
+	tlsSource  string // the option or variables that set tls or tlsConfig, for error messages
 	httpClient *http.Client
 	wrappers   []func(http.RoundTripper) http.RoundTripper
 	maxConns   int
 
-	connectionOptions []string // the names of the options that have set any of these, which a copy of a Client cannot have
+	// connectionOptions names the options that have set any of the connection fields above.
+	// Client.With rejects these options, because a copy shares the original's connections.
+	connectionOptions []string
 }
 
-// apply applies options and reports every one that fails.
+// apply applies opts in order. Its error lists every option that failed.
 func (s *settings) apply(opts []Option) error {
 	var errs []error
-	s.given = ""
+	s.optionToken = ""
 	for i, opt := range opts {
 		err := fmt.Errorf("option %d is nil", i+1)
 		if opt != nil {
@@ -79,7 +89,7 @@ func (s *settings) apply(opts []Option) error {
 	return nil
 }
 
-// newTransport makes the transport that the settings describe. It connects to nothing.
+// newTransport creates the transport that the settings describe. It does not open any connections.
 func (s *settings) newTransport() (*transport.Transport, error) {
 	if conflicts := s.poolSettings(); s.httpClient != nil && len(conflicts) > 0 {
 		return nil, fmt.Errorf("WithHTTPClient: it cannot be combined with %s, because the http.Client makes its own "+
@@ -92,17 +102,19 @@ func (s *settings) newTransport() (*transport.Transport, error) {
 		HTTPClient: s.httpClient, Wrappers: s.wrappers, MaxConns: s.maxConns,
 	}
 	if s.tls != nil {
-		files, err := follow(s.warn, s.tls.read)
+		files, err := newReloader(s.warn, s.tls.read)
 		if err != nil {
 			return nil, named("WithTLS", err)
 		}
-		conns.TLS, conns.TLSName = func() *tls.Config { return files.Reload().config }, s.tls.ServerName
+		conns.TLS = func() *tls.Config { return files.Reload().config }
+		conns.TLSName = s.tls.ServerName
 		s.config.HasCertFiles = s.tls.hasFiles()
 	}
 	return transport.New(&s.config, conns)
 }
 
-// poolSettings names the settings that have an effect only on the Client's own connections.
+// poolSettings returns the names of the settings in use that affect only the Client's own
+// connection pool, and therefore conflict with WithHTTPClient.
 func (s *settings) poolSettings() []string {
 	var names []string
 	if s.tls != nil || s.tlsConfig != nil {
@@ -125,12 +137,13 @@ func (s *settings) defaultTimeout() time.Duration {
 	return DefaultTimeout
 }
 
-// maxTimeout leaves room to add the wait of a blocking query or a profile without an overflow.
+// maxTimeout caps the timeout, so that adding the wait of a blocking query or the duration of a
+// profile cannot overflow.
 const maxTimeout = math.MaxInt64 / 2
 
-// warn logs that a file can no longer be used.
-func (s *settings) warn(why error) {
-	s.config.Logger.Warn("nomad: a file cannot be used, what it held before stays", "error", why.Error())
+// warn logs that a token file or a certificate file has become unreadable or invalid.
+func (s *settings) warn(err error) {
+	s.config.Logger.Warn("nomad: a file cannot be used, what it held before stays", "error", err.Error())
 }
 
 // WithAddress sets the address of the agent: http://host:port, https://host:port,
@@ -142,7 +155,7 @@ func (s *settings) warn(why error) {
 // or prints.
 func WithAddress(addr string) Option {
 	return func(s *settings) error {
-		if addressOfSocket(addr) == "" && strings.Contains(strings.TrimRight(addr, ", \t\r\n"), ",") {
+		if socketPath(addr) == "" && strings.Contains(strings.TrimRight(addr, ", \t\r\n"), ",") {
 			return errors.New("WithAddress: this is a list: want one address, or WithAddresses")
 		}
 		return named("WithAddress", s.setAddresses(addr))
@@ -150,37 +163,38 @@ func WithAddress(addr string) Option {
 }
 
 // WithAddresses sets the addresses of several agents for failover, such as the servers of a region.
-// All of them must be of one region. A string can hold several addresses, separated by commas.
+// All of them must be in the same region. A string can hold several addresses, separated by commas.
 //
-// All requests go to one agent, at first to the first. When it stops responding or loses sight of
-// the leader, the Client moves to another agent and stays there. A request that fails is sent to
-// another agent, unless it could take effect twice. A request that takes long is not cut short:
-// while it waits, the Client probes whether the agent still responds and sees a leader.
+// All requests go to one agent, initially the first in the list. When it stops responding or loses
+// sight of the leader, the Client moves to another agent and stays there. A request that fails is
+// sent to another agent, unless it could take effect twice. A slow request is not aborted: while it
+// waits, the Client probes whether the agent still responds and sees a leader.
 //
 // Methods such as [Agent.Self] and [Agent.Monitor] report on whichever agent the Client is using.
 // Calls that configure one agent, such as [Agent.UpdateServers], do not fail over: see [Agent].
 //
-// An agent of another region would register jobs in its own, so it is refused: the Client compares
-// the servers that the agents name. If the first address is down at the start, the name of the
-// region decides, from [TLS.ServerName] or [WithRegion]. Without a name, it is an error if the
-// other agents contradict each other.
+// The Client refuses to use an agent of another region, because that agent would register jobs in
+// its own region. It detects such an agent by comparing the servers that the agents report. If the
+// first address is down at the start, the region is identified by its name, taken from
+// [TLS.ServerName] or [WithRegion]. Without a name, it is an error if the other agents disagree
+// about the region.
 func WithAddresses(addresses ...string) Option {
 	return func(s *settings) error { return named("WithAddresses", s.setAddresses(addresses...)) }
 }
 
 // WithDiscovery makes the Client discover the servers of its region and use them for failover, as
-// with [WithAddresses]. Then one address is enough, such as that of a server, of the local agent or
-// a DNS name, and all servers can be replaced while the program runs.
+// with [WithAddresses]. A single address is then enough, such as a server, the local agent or a DNS
+// name, and all servers can be replaced while the program runs.
 //
-// port is the HTTP port of the servers; 0 stands for the port of the first address. The Client uses
-// the IP addresses that the servers have in Raft, with the scheme of the first address. With
-// Nomad's own certificates, set [TLS.ServerName]. A unix socket cannot be combined with it.
+// port is the HTTP port of the servers, or 0 to use the port of the first address. The Client uses
+// the servers' Raft IP addresses, with the scheme of the first address. With Nomad's own
+// certificates, set [TLS.ServerName]. Discovery cannot be combined with a unix socket.
 //
 // The Client sends its token to hosts that an agent names, so use https unless you trust the
 // network. A discovered server gets the token, the password and the headers of [WithHeader] only
 // after it has shown that it belongs to the region.
 //
-// The list of servers is renewed every 10 s while there are requests. If a program can be idle
+// The list of servers is refreshed every 10 s while there are requests. If a program can be idle
 // while all servers are replaced, give it an address that stays valid, such as a DNS name or the
 // local agent.
 func WithDiscovery(port int) Option {
@@ -193,17 +207,19 @@ func WithDiscovery(port int) Option {
 	}
 }
 
-// setAddresses sets the addresses in texts, each of which can be a list.
+// setAddresses parses and sets the agents' addresses. Each text can be a comma-separated list.
 func (s *settings) setAddresses(texts ...string) error {
 	var addresses []string
 	for _, text := range texts {
 		list := strings.Split(text, ",")
-		if addressOfSocket(text) != "" { // a path can have a comma in it
+		// Do not split the address of a socket, because its path can contain a comma.
+		if socketPath(text) != "" {
 			list = []string{text}
 		}
 		for _, address := range list {
 			address = strings.TrimSpace(address)
-			if address != "" { // such as after a comma at the end
+			// Skip empty elements, such as the one after a trailing comma.
+			if address != "" {
 				addresses = append(addresses, address)
 			}
 		}
@@ -215,18 +231,21 @@ func (s *settings) setAddresses(texts ...string) error {
 	if err != nil {
 		return err
 	}
-	if user != nil || !s.hasAddresses(addresses) { // A copy for one of its agents keeps the password.
+	// Keep the current user and password if the addresses are already known, as when Client.With
+	// makes a copy for one of the Client's agents.
+	if user != nil || !s.hasAddresses(addresses) {
 		if err := s.setAddressUser(user); err != nil {
 			return err
 		}
 	}
 	var urls []*url.URL
 	for _, address := range addresses {
-		if path := addressOfSocket(address); path != "" {
+		if path := socketPath(address); path != "" {
 			if len(addresses) > 1 {
 				return fmt.Errorf("%q: a unix socket cannot be one of several addresses", address)
 			}
-			s.config.Addresses, s.config.Socket = []*url.URL{{Scheme: "http", Host: "localhost"}}, path
+			s.config.Addresses = []*url.URL{{Scheme: "http", Host: "localhost"}}
+			s.config.Socket = path
 			return nil
 		}
 		u, err := parseAddress(address)
@@ -235,11 +254,12 @@ func (s *settings) setAddresses(texts ...string) error {
 		}
 		urls = append(urls, u)
 	}
-	s.config.Addresses, s.config.Socket = urls, ""
+	s.config.Addresses = urls
+	s.config.Socket = ""
 	return nil
 }
 
-// hasAddresses reports whether all of these addresses are already among those of the settings.
+// hasAddresses reports whether all of the given addresses are already configured.
 func (s *settings) hasAddresses(addresses []string) bool {
 	for _, address := range addresses {
 		if !slices.ContainsFunc(s.config.Addresses, func(u *url.URL) bool { return u.String() == address }) {
@@ -249,8 +269,8 @@ func (s *settings) hasAddresses(addresses []string) bool {
 	return true
 }
 
-// setAddressUser sets the user and password that the addresses have, if any. Those of earlier
-// addresses are not sent to new ones.
+// setAddressUser sets the user and password that were given in the addresses, if any. It first
+// removes any that came from earlier addresses, so that they are not sent to the new ones.
 func (s *settings) setAddressUser(user *url.Userinfo) error {
 	if s.addressAuth != "" && s.config.Header.Get("Authorization") == s.addressAuth {
 		s.config.Header.Del("Authorization")
@@ -265,8 +285,8 @@ func (s *settings) setAddressUser(user *url.Userinfo) error {
 	return err
 }
 
-// WithToken sets the ACL token: the secret ID of a token, or a workload identity. An empty one
-// stands for no token.
+// WithToken sets the ACL token: the secret ID of a token, or a workload identity. An empty string
+// means no token.
 func WithToken(token string) Option {
 	return func(s *settings) error { return named("WithToken", s.setToken(token)) }
 }
@@ -274,9 +294,9 @@ func WithToken(token string) Option {
 func (s *settings) setToken(text string) (err error) {
 	s.config.Token = transport.Token{}
 	if strings.TrimSpace(text) != "" {
-		s.config.Token.Fixed, err = tokenOf(text)
+		s.config.Token.Fixed, err = parseToken(text)
 	}
-	s.given = s.config.Token.Fixed
+	s.optionToken = s.config.Token.Fixed
 	return err
 }
 
@@ -288,14 +308,14 @@ func WithTokenFile(path string) Option {
 	path = strings.TrimSpace(path)
 	return func(s *settings) error {
 		former := new(transport.FormerTokens)
-		former.Add(s.given)
-		former.Add(s.environment)
-		file, err := follow(s.warn, func(string) (string, error) {
+		former.Add(s.optionToken)
+		former.Add(s.envToken)
+		file, err := newReloader(s.warn, func(string) (string, error) {
 			text, err := readFile(path)
 			if err != nil {
 				return "", err
 			}
-			token, err := tokenOf(text)
+			token, err := parseToken(text)
 			if err == nil {
 				former.Add(token)
 			}
@@ -306,13 +326,13 @@ func WithTokenFile(path string) Option {
 	}
 }
 
-// WithRegion sets the region that requests are about. The default is the agent's own region.
+// WithRegion sets the region to which requests apply. The default is the agent's own region.
 //
 // It applies to requests with a [Target], and to requests of [Status], [Client.Do] and
 // [Client.HTTPClient] that do not name a region themselves, in the query or in the job that they
 // send. All other methods of [Agent] are about the agent itself.
 //
-// When Nomad registers or plans a job, it takes the region "global" for the agent's own. To
+// When Nomad registers or plans a job, it treats the region "global" as the agent's own region. To
 // register a job in a region of that name, use the address of one of its agents.
 //
 // If the region does not exist, the error is [ErrNotFound]. If all its servers are down, it is
@@ -326,9 +346,9 @@ func WithRegion(region string) Option {
 // name one themselves, in the query or in the job that they send. The default is the namespace
 // "default".
 //
-// The namespace "default" in a job does not count, because the official client's Job.Canonicalize
-// fills it in. To register a job there, name the namespace in the query, or in the official
-// client's WriteOptions.
+// The namespace "default" in a job is ignored, because the official client's Job.Canonicalize fills
+// it in. To register a job there, name the namespace in the query, or in the official client's
+// WriteOptions.
 func WithNamespace(namespace string) Option {
 	return func(s *settings) error { s.config.Namespace = strings.TrimSpace(namespace); return nil }
 }
@@ -339,10 +359,11 @@ func WithBasicAuth(user, password string) Option {
 	return func(s *settings) error { return named("WithBasicAuth", s.setBasicAuth(user, password)) }
 }
 
-// setBasicAuth sets a user and password. A password can begin or end with spaces. A line break at
-// its end comes from a file.
+// setBasicAuth sets the Authorization header. It trims only line breaks from the password, because
+// those usually come from a file, whereas spaces can be part of the password.
 func (s *settings) setBasicAuth(user, password string) error {
-	user, password = strings.TrimSpace(user), strings.Trim(password, "\r\n")
+	user = strings.TrimSpace(user)
+	password = strings.Trim(password, "\r\n")
 	if strings.Contains(user, ":") {
 		return errors.New("a user cannot contain a colon")
 	}
@@ -354,10 +375,11 @@ func (s *settings) setBasicAuth(user, password string) error {
 	return nil
 }
 
-// WithHeader sets a header of all requests, or removes it if the value is empty. The value is
+// WithHeader sets a header on all requests, or removes it if the value is empty. The value is
 // treated as a secret.
 func WithHeader(name, value string) Option {
-	name, value = http.CanonicalHeaderKey(strings.TrimSpace(name)), strings.TrimSpace(value)
+	name = http.CanonicalHeaderKey(strings.TrimSpace(name))
+	value = strings.TrimSpace(value)
 	return func(s *settings) error {
 		s.config.Header.Set(name, value)
 		if value == "" {
@@ -372,7 +394,7 @@ func WithUserAgent(name string) Option {
 	name = strings.TrimSpace(name)
 	return func(s *settings) error {
 		s.config.Header.Set("User-Agent", name)
-		return named("WithUserAgent", checkValue(name))
+		return named("WithUserAgent", checkHeaderValues(name))
 	}
 }
 
@@ -386,7 +408,7 @@ func WithTLS(t TLS) Option {
 		s.tlsConfig = nil
 		s.tlsSource = "WithTLS"
 		s.connectionOptions = append(s.connectionOptions, "WithTLS")
-		_, err := t.read(certificates{})
+		_, err := t.read(loadedTLS{})
 		return named("WithTLS", err)
 	}
 }
@@ -463,8 +485,8 @@ func WithTimeout(d time.Duration) Option {
 }
 
 // WithMaxConns limits the number of connections to one agent. The default is [DefaultMaxConns].
-// When all connections are in use, a request waits for a free one. Requests that take long, such as
-// blocking queries, do not count. Neither do the probes of the Client.
+// When all connections are in use, a request waits for a free one. Long-running requests, such as
+// blocking queries, do not count toward the limit, and neither do the Client's probes.
 //
 // By default an agent accepts 100 connections per client IP, shared by all programs on that machine.
 func WithMaxConns(n int) Option {
@@ -482,36 +504,37 @@ func WithMaxConns(n int) Option {
 // [DefaultMaxResponseSize] for [Agent.Members] and [Client.Do], and 1 MiB for all other methods.
 // Logs, profiles and responses through [Client.HTTPClient] have no limit.
 //
-// A typed method takes at most ten times the limit in memory. It refuses a response that has too
-// many values for that with [ErrInvalidResponse].
+// A typed method uses at most ten times the limit in memory. If a response has too many values to
+// stay within that bound, the error is [ErrInvalidResponse].
 func WithMaxResponseSize(bytes int64) Option {
 	return func(s *settings) error {
 		if bytes < 1 {
 			return fmt.Errorf("WithMaxResponseSize(%d): want at least 1 byte", bytes)
 		}
-		s.config.MaxResponseSize = min(bytes, math.MaxInt32) // so that something can be added
+		// Cap the limit, so that later arithmetic on it cannot overflow.
+		s.config.MaxResponseSize = min(bytes, math.MaxInt32)
 		return nil
 	}
 }
 
 // WithCompression requests compressed responses, which is off by default. It helps only on slow
-// networks, because agents take longer to compress a response than to make it.
+// networks, because agents take longer to compress a response than to produce it.
 func WithCompression(enabled bool) Option {
 	return func(s *settings) error { s.config.Compression = enabled; return nil }
 }
 
-// WithRetries sets how often a request is sent again after a temporary failure ([ErrUnavailable]).
-// The default is [DefaultRetries].
+// WithRetries sets how many times a request is retried after a temporary failure
+// ([ErrUnavailable]). The default is [DefaultRetries].
 //
-// While the region's leader cannot be reached, as during an election, each retry also waits for it:
-// for up to 2 s, 4 s, and then 8 s each, which is about 20 s by default. New writes are held back
-// as long. Calls with a context from [FailFast] do not wait. With 0, no request waits or is
-// retried.
+// While the region's leader cannot be reached, as during an election, each retry also waits for a
+// leader: the first for up to 2 s, the second for 4 s, and later ones for 8 s, which adds up to
+// about 20 s by default. New writes are held back for the same time. Calls with a context from
+// [FailFast] do not wait. If n is 0, requests neither wait nor are retried.
 //
 // A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it
-// dispatches a job with an idempotency_token. With [WithAddresses], a request has failed when the
-// other agents have failed too. After 100 failed retries, the Client allows only one retry per
-// second.
+// dispatches a job with an idempotency_token. With [WithAddresses], a request counts as failed only
+// after the other agents have failed too. After 100 failed retries, the Client allows only one
+// retry per second.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {
@@ -522,10 +545,11 @@ func WithRetries(n int) Option {
 	}
 }
 
-// WithWaitForReady tells the Client that its addresses are Nomad's, so that even its first call
-// waits for a cluster that is down or elects a leader. The first write waits until the leader has
-// responded to a probe. If that takes longer than the retries would, the write is sent anyway. Use
-// this option in programs that make only a few calls, such as a step of a pipeline.
+// WithWaitForReady tells the Client to assume that its addresses belong to Nomad agents, so that
+// even its first call waits for a cluster that is down or is electing a leader. The first write
+// waits until the leader has responded to a probe. If that takes longer than the retries would, the
+// write is sent anyway. Use this option in programs that make only a few calls, such as a step of a
+// pipeline.
 //
 // Without it, calls wait only after Nomad has responded once, so that a mistyped address fails
 // within about 2 s. With it, that takes as long as [WithRetries] allows, by default about 20 s.
@@ -536,9 +560,9 @@ func WithWaitForReady() Option {
 // WithLogger sets the logger. Each attempt of a request is logged at level debug. By default
 // nothing is logged.
 //
-// These are logged at level warn: a failover to another agent, a file that can no longer be used,
-// and, once each, a proxy that refuses the Client's probes and a request through
-// [Client.HTTPClient] to an address that the Client does not know.
+// The Client logs a warning when it fails over to another agent, and when a file can no longer be
+// used. It also warns, once each, about a proxy that refuses its probes and about a request through
+// [Client.HTTPClient] to an address that it does not know.
 func WithLogger(logger *slog.Logger) Option {
 	return func(s *settings) error {
 		if logger == nil {
@@ -549,7 +573,8 @@ func WithLogger(logger *slog.Logger) Option {
 	}
 }
 
-// userAgent has the name of this library and, if the program was built with modules, its version.
+// userAgent is the default User-Agent header. It names this library and, if the build information
+// includes it, the library's version.
 var userAgent = func() string {
 	const path = "github.com/nomad-go/nomad"
 	version := "devel"

@@ -14,7 +14,8 @@ import (
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
-// addressOf returns the address of the agent in use, for printing. The zero Agent and the zero Status have none.
+// addressOf returns the address of the agent that c is using, for messages. It returns "" for a nil
+// or zero Client, so that a zero Agent or Status can be printed.
 func addressOf(c *Client) string {
 	if c == nil || c.transport == nil {
 		return ""
@@ -22,14 +23,15 @@ func addressOf(c *Client) string {
 	return c.transport.AddressInUse()
 }
 
-// request is an http.Request to an endpoint, with its options for the transport.
+// A request combines an HTTP request with its endpoint and its options for the transport.
 type request struct {
 	http     *http.Request
 	endpoint *endpoint
 	call     transport.Call
 }
 
-// newRequest makes a request to an endpoint. The transport adds the token, the Client's headers, the namespace and the region.
+// newRequest creates a request to an endpoint. The transport adds the token, the Client's headers,
+// the namespace and the region.
 func (c *Client) newRequest(ep *endpoint, query url.Values) *request {
 	address := &url.URL{Scheme: c.baseURL.Scheme, Host: c.baseURL.Host, RawQuery: query.Encode()}
 	transport.SetPath(address, c.baseURL.EscapedPath()+ep.path)
@@ -39,11 +41,11 @@ func (c *Client) newRequest(ep *endpoint, query url.Values) *request {
 		r.http.Header.Set("Accept-Encoding", "gzip")
 	}
 	r.call.Query = query
-	r.call.Endpoint = transport.Endpoint{Name: ep.name, Path: ep.path, Role: ep.role, ACL: ep.acl, Since: ep.since, Unhealthy: ep.unhealthy, Secrets: ep.secrets}
+	r.call.Endpoint = transport.Endpoint{Name: ep.name, Path: ep.path, Role: ep.role, ACL: ep.acl, Since: ep.since, Unhealthy: ep.unhealthyStatus, Secrets: ep.secrets}
 	return r
 }
 
-// newJSONRequest makes a request with a JSON body to an endpoint.
+// newJSONRequest is like newRequest, but encodes body as JSON and attaches it to the request.
 func (c *Client) newJSONRequest(ep *endpoint, body any) (*request, error) {
 	encoded, err := jsonv2.Marshal(body)
 	if err != nil {
@@ -55,7 +57,7 @@ func (c *Client) newJSONRequest(ep *endpoint, body any) (*request, error) {
 	return r, nil
 }
 
-// setBody sets a body that can be sent again.
+// setBody sets the request's body in a way that lets the transport send it again on a retry.
 func (r *request) setBody(text []byte) {
 	r.http.ContentLength = int64(len(text))
 	r.http.GetBody = func() (io.ReadCloser, error) {
@@ -67,11 +69,12 @@ func (r *request) setBody(text []byte) {
 	r.http.Body, _ = r.http.GetBody()
 }
 
-// send sends a request, and returns the response unless it reports a failure.
+// send sends r and returns the response. A response that reports a failure is returned as an error.
 func (c *Client) send(ctx context.Context, r *request) (*http.Response, error) {
 	res, err := c.httpClient.Do(r.http.WithContext(transport.WithCall(ctx, &r.call)))
 	if err != nil {
-		return nil, r.error(errors.Unwrap(err)) // without the url.Error, which has the query in it
+		// Strip the url.Error, because its message includes the query, which can contain secrets.
+		return nil, r.error(errors.Unwrap(err))
 	}
 	if err := r.call.Failure(); err != nil {
 		res.Body.Close()
@@ -80,11 +83,12 @@ func (c *Client) send(ctx context.Context, r *request) (*http.Response, error) {
 	return res, nil
 }
 
-// do sends a request and decodes its response into out. It has one timeout for all of that.
+// do sends r and decodes the response into out. A single timeout covers all attempts, including the
+// time to read the response.
 func (c *Client) do(ctx context.Context, r *request, out any) (*http.Response, error) {
 	ctx, cancel := transport.WithTimeout(ctx, c.settings.config.Timeout+r.call.Wait)
 	defer cancel()
-	r.call.MaxSize = cmp.Or(c.settings.config.MaxResponseSize, r.endpoint.limit, transport.SmallResponse)
+	r.call.MaxSize = cmp.Or(c.settings.config.MaxResponseSize, r.endpoint.maxSize, transport.SmallResponse)
 	_, r.call.AllowHTML = out.(*[]byte)
 	res, err := c.send(ctx, r)
 	if err != nil {
@@ -97,7 +101,7 @@ func (c *Client) do(ctx context.Context, r *request, out any) (*http.Response, e
 	return res, nil
 }
 
-// get sends a request and returns its response as a T.
+// get sends r and decodes the response into a new T.
 func get[T any](ctx context.Context, c *Client, r *request) (*T, error) {
 	out := new(T)
 	if _, err := c.do(ctx, r, out); err != nil {
@@ -106,10 +110,12 @@ func get[T any](ctx context.Context, c *Client, r *request) (*T, error) {
 	return out, nil
 }
 
-// error returns the error of a request that has been sent, as programs get it.
-func (r *request) error(err error) error { return public(r.call.Wrap(err)) }
+// error prepares an error for the caller of a request that has been sent. It adds a description of
+// the request and, for a write, whether it may have taken effect.
+func (r *request) error(err error) error { return publicError(r.call.Wrap(err)) }
 
-// apiError makes an error of a response whose meaning is known.
+// apiError returns an APIError for a response that the caller has already classified. The error
+// matches each of kinds.
 func (r *request) apiError(status int, text string, kinds ...error) error {
 	return newAPIError(r.call.NewError(status, text, kinds...))
 }

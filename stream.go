@@ -10,18 +10,20 @@ import (
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
-// stallLimit is how long a stream may be silent while it is read. Agents send a heartbeat every second.
+// stallLimit is how long a read from a stream may wait for data. Agents send a heartbeat every
+// second, so a longer silence means that the stream has stalled.
 const stallLimit = 10 * time.Second
 
-// stream is a response that is read while it arrives.
+// A stream is a response whose body is read as it arrives, such as a log or a profile.
 type stream struct {
 	request  *request
 	watchdog transport.Watchdog
 	body     io.ReadCloser
-	date     time.Time // when the agent responded, by its own clock; zero if it does not say so
+	date     time.Time // the time in the response's Date header, or zero if there is none
 }
 
-// open sends the request of a stream and returns when the response has begun. The timeout holds until it is cleared in the watchdog.
+// open sends the stream's request and returns once the response has started. The timeout also
+// applies to reading the body, unless the caller clears it with s.watchdog.ClearLimit.
 func (c *Client) open(ctx context.Context, s *stream) error {
 	ctx = s.watchdog.Start(ctx, stallLimit)
 	s.watchdog.SetLimit(c.settings.config.StreamTimeout + s.request.call.Wait)
@@ -35,9 +37,9 @@ func (c *Client) open(ctx context.Context, s *stream) error {
 	return nil
 }
 
-// Read reads the response as it is.
+// Read reads from the body of the response.
 func (s *stream) Read(p []byte) (int, error) {
-	if err := s.ended(); err != nil {
+	if err := s.contextErr(); err != nil {
 		return 0, err
 	}
 	s.watchdog.Await()
@@ -49,25 +51,29 @@ func (s *stream) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ended returns why the context of the stream has ended, or nil. What has arrived before is not read any more then.
-func (s *stream) ended() error {
+// contextErr returns the reason why the stream's context has ended, or nil if it has not. Readers
+// check it first, so that they return no buffered data after the stream has ended.
+func (s *stream) contextErr() error {
 	if s.watchdog.Err() == nil {
 		return nil
 	}
 	return s.error(nil)
 }
 
-// error returns why the context of the stream has ended, or else err, with the request.
+// error adds a description of the request to err. If the stream's context has ended, the reason for
+// that replaces err, which is then only a consequence.
 func (s *stream) error(err error) error {
-	if why := s.watchdog.Err(); why != nil {
-		err = why
+	if cause := s.watchdog.Err(); cause != nil {
+		err = cause
 	}
 	return s.request.error(err)
 }
 
-// Close ends the stream and its connection. It can be called from another goroutine, and again.
+// Close ends the stream and closes its connection. It can be called more than once, and from
+// another goroutine.
 func (s *stream) Close() error {
-	s.watchdog.Stop() // first, so that a Read in progress fails with ErrClosed
+	// Stop the watchdog before closing the body, so that a Read in progress fails with ErrClosed.
+	s.watchdog.Stop()
 	if s.body != nil {
 		s.body.Close()
 	}

@@ -14,8 +14,9 @@ import (
 
 const addressForms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
 
-// addressOfSocket returns the path in an address such as unix:///path/to/socket, or "" for any other address.
-func addressOfSocket(address string) string {
+// socketPath returns the path in an address such as unix:///path/to/socket, or "" for any other
+// address.
+func socketPath(address string) string {
 	path, isSocket := strings.CutPrefix(strings.TrimSpace(address), "unix://")
 	if !isSocket || !filepath.IsAbs(path) {
 		return ""
@@ -23,14 +24,15 @@ func addressOfSocket(address string) string {
 	return path
 }
 
-// userInAddress matches an address with a user and password.
+// userInAddress matches an address that contains a user and password.
 var userInAddress = regexp.MustCompile(`^(?i)(https?://)([^/?#]*)@([^@]*)$`)
 
-// cutUser takes the user and password out of addresses, and returns them, or nil. Its errors do not repeat an address.
+// cutUser removes the user and password from each of the addresses, in place. It returns them, or
+// nil if there are none. Its errors never quote an address, which could reveal the password.
 func cutUser(addresses []string) (*url.Userinfo, error) {
 	var user *url.Userinfo
 	for i, address := range addresses {
-		if !strings.Contains(address, "@") || addressOfSocket(address) != "" {
+		if !strings.Contains(address, "@") || socketPath(address) != "" {
 			continue
 		}
 		parts := userInAddress.FindStringSubmatch(address)
@@ -45,22 +47,29 @@ func cutUser(addresses []string) (*url.Userinfo, error) {
 		if user != nil && user.String() != parsed.User.String() {
 			return nil, errors.New("the addresses have different users or passwords: want the same one, which is sent to all of them")
 		}
-		user, addresses[i] = parsed.User, parts[1]+parts[3]
+		user = parsed.User
+		addresses[i] = parts[1] + parts[3]
 	}
 	return user, nil
 }
 
-// parseAddress returns the URL of an agent. It has no scheme if the address has none.
+// parseAddress parses the address of an agent. If the address has no scheme, neither does the URL.
 func parseAddress(address string) (*url.URL, error) {
-	text, hasScheme := address, strings.Contains(address, "://")
+	text := address
+	hasScheme := strings.Contains(address, "://")
 	if !hasScheme {
-		text = "http://" + strings.ReplaceAll(address, "%", "%25") // of an IPv6 zone
+		// In a URL, the % that introduces an IPv6 zone must be escaped.
+		text = "http://" + strings.ReplaceAll(address, "%", "%25")
 	}
 	u, err := url.Parse(text)
 	if err == nil {
-		_, err = url.Parse(u.String()) // each request does so, and refuses some zones then
+		// Some IPv6 zones fail to parse after the URL has been formatted. Every request would do
+		// that, so detect the problem now.
+		_, err = url.Parse(u.String())
 	}
-	switch { // what stands where the port is may be a password, so it is not repeated
+	// The error for an invalid port does not quote the address, because the text after the colon
+	// may be a password.
+	switch {
 	case err != nil && strings.Contains(err.Error(), "invalid port"), err == nil && !isPort(u.Port()):
 		return nil, errors.New("the port is not a number from 1 to 65535: " + addressForms)
 	case err != nil, u.Hostname() == "", !hasScheme && u.Port() == "", u.Scheme != "http" && u.Scheme != "https":
@@ -78,22 +87,27 @@ func parseAddress(address string) (*url.URL, error) {
 		}
 	}
 	if !hasScheme {
-		u.Scheme = "" // until all options are applied
+		// The scheme depends on the TLS settings, so it is chosen after all options have been
+		// applied.
+		u.Scheme = ""
 	}
-	u.Host = strings.TrimSuffix(u.Host, ":") // as http.NewRequest does it
+	// Remove an empty port, as http.NewRequest does.
+	u.Host = strings.TrimSuffix(u.Host, ":")
 	u.RawPath = path
 	u.Path, _ = url.PathUnescape(path)
 	return u, nil
 }
 
-// isPort reports whether a URL can have the port. An empty one stands for the default of the scheme.
+// isPort reports whether port is valid in a URL. An empty port is valid, and means the scheme's
+// default.
 func isPort(port string) bool {
 	n, err := strconv.ParseUint(port, 10, 16)
 	return port == "" || err == nil && n > 0
 }
 
-// escapePath returns a path as it is in a URL, whether all, a part or nothing of it is escaped. It refuses a path that
-// would reach something else than it says: an agent takes /v1/var/a//b for /v1/var/a/b, and /v1/var/a/../b for /v1/var/b.
+// escapePath returns path in fully escaped form. The input may be escaped fully, partly or not at
+// all. It rejects a path that an agent would resolve to a different one: agents treat /v1/var/a//b
+// as /v1/var/a/b, and /v1/var/a/../b as /v1/var/b.
 func escapePath(path string) (string, error) {
 	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") {
 		return "", errors.New("want one such as /v1/jobs")
@@ -117,10 +131,11 @@ func escapePath(path string) (string, error) {
 	return escaped.String(), nil
 }
 
-// isToken matches the names of headers and of methods (RFC 9110).
-var isToken = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
+// httpToken matches a valid header name or method name, which RFC 9110 calls a token.
+var httpToken = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
-// reservedHeaders are those that an option or the connection sets.
+// reservedHeaders lists the headers that callers may not set, because an option or the connection
+// sets them. Each value is the explanation for the error message.
 var reservedHeaders = map[string]string{
 	"X-Nomad-Token":     "use WithToken or WithTokenFile",
 	"User-Agent":        "use WithUserAgent",
@@ -132,19 +147,20 @@ var reservedHeaders = map[string]string{
 	"Upgrade":           "it belongs to the connection",
 }
 
-// checkHeader refuses a header that a program cannot set.
+// checkHeader returns an error if a header is reserved, or if its name or a value is invalid.
 func checkHeader(name string, values ...string) error {
-	if !isToken.MatchString(name) {
+	if !httpToken.MatchString(name) {
 		return errors.New("not the name of a header")
 	}
 	if why := reservedHeaders[name]; why != "" {
 		return errors.New(why)
 	}
-	return checkValue(values...)
+	return checkHeaderValues(values...)
 }
 
-// checkValue refuses what a header cannot carry, such as a line break.
-func checkValue(values ...string) error {
+// checkHeaderValues returns an error if a value contains a character that is not allowed in a
+// header, such as a line break.
+func checkHeaderValues(values ...string) error {
 	for _, value := range values {
 		if strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }) {
 			return errors.New("the value has a character that a header cannot carry")
