@@ -11,37 +11,44 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// Events follows Nomad's event stream, which reports changes to jobs, allocations, nodes and other objects, until the context ends.
+// Events follows Nomad's event stream, which reports changes to jobs, allocations, nodes and other
+// objects, until the context ends.
 //
-// Each Nomad event is reported as a Change. Changes arrive in index order and are never repeated, even after a restart, a failover or a
-// token rotation.
+// Each Nomad event is reported as a Change. Changes arrive in index order and are never repeated,
+// even after a restart, a failover or a token rotation.
 //
-// A Gap means that changes may have been missed, and its Err says why. When you get one, list the objects again. The first event is
-// always a Gap. It is reported only once the stream is open, so nothing is lost between your list and the changes that follow. Those
-// changes can be older than the list, so skip any whose Index is below the index of the list. Events also reports a Gap:
+// A Gap means that changes may have been missed, and its Err says why. When you get one, list the
+// objects again. The first event is always a Gap. It is reported only once the stream is open, so
+// nothing is lost between your list and the changes that follow. Those changes can be older than
+// the list, so skip any whose Index is below the index of the list. Events also reports a Gap:
 //
-//   - after an outage, unless the server still has the last change that was reported. By default, a server keeps the events of about
-//     100 writes across all topics.
-//   - in place of events that exceed EventOptions.MaxFrameSize (ErrResponseTooLarge) or cannot be decoded (ErrInvalidResponse).
-//   - when a namespace is created, because an open stream would not include it (see EventOptions.Namespace). This Gap can arrive
-//     shortly after changes that are newer than the missed ones.
+//   - after an outage, unless the server still has the last change that was reported. By default, a
+//     server keeps the events of about 100 writes across all topics.
+//   - in place of events that exceed EventOptions.MaxFrameSize (ErrResponseTooLarge) or cannot be
+//     decoded (ErrInvalidResponse).
+//   - when a namespace is created, because an open stream would not include it (see
+//     EventOptions.Namespace). This Gap can arrive shortly after changes that are newer than the
+//     missed ones.
 //   - when the cluster has been replaced by a new one, whose indexes start over.
 //
-// Nomad sends no event when an evaluation, allocation, deployment or node is removed, not even when a node is purged. Before version
-// 1.11.3, it does not mark a job as removed either. To notice these removals, list the objects periodically as well.
+// Nomad sends no event when an evaluation, allocation, deployment or node is removed, not even when
+// a node is purged. Before version 1.11.3, it does not mark a job as removed either. To notice
+// these removals, list the objects periodically as well.
 //
-// When a stream breaks or cannot be opened, Events reports an Outage, retries every second, and reports OutageOver once it has
-// reconnected. The Err of an Outage matches ErrPermissionDenied if the token was refused, was deleted or has expired. For a temporary
-// failure it matches ErrUnavailable, together with ErrStreamEnded, or with ErrStreamStalled if no heartbeat has arrived for 40 s. If a
-// failure that looked temporary turns out to be permanent, a second Outage gives the new reason. Since Nomad 1.11.2, an agent can take
-// 30 s to refuse a stream, and the refusal looks the same if enable_event_broker is off. With earlier versions, a disabled event broker
-// is reported as ErrUnsupported.
+// When a stream breaks or cannot be opened, Events reports an Outage, retries every second, and
+// reports OutageOver once it has reconnected. The Err of an Outage matches ErrPermissionDenied if
+// the token was refused, was deleted or has expired. For a temporary failure it matches
+// ErrUnavailable, together with ErrStreamEnded, or with ErrStreamStalled if no heartbeat has
+// arrived for 40 s. If a failure that looked temporary turns out to be permanent, a second Outage
+// gives the new reason. Since Nomad 1.11.2, an agent can take 30 s to refuse a stream, and the
+// refusal looks the same if enable_event_broker is off. With earlier versions, a disabled event
+// broker is reported as ErrUnsupported.
 //
-// Events reads at most one write ahead of your loop. If the loop falls too far behind, the server closes the stream, and you get an
-// Outage followed by a Gap.
+// Events reads at most one write ahead of your loop. If the loop falls too far behind, the server
+// closes the stream, and you get an Outage followed by a Gap.
 //
-// It requires the ACL capability read-job for jobs, evaluations, allocations, deployments and services, and node:read for nodes.
-// Following all topics at once requires a management token.
+// It requires the ACL capability read-job for jobs, evaluations, allocations, deployments and
+// services, and node:read for nodes. Following all topics at once requires a management token.
 //
 // Endpoint: GET /v1/event/stream
 func Events(ctx context.Context, client *nomad.Client, opts EventOptions) iter.Seq2[StreamEvent, error] {
@@ -50,12 +57,13 @@ func Events(ctx context.Context, client *nomad.Client, opts EventOptions) iter.S
 		if err != nil {
 			return err
 		}
-		w := &eventWatch{source: source, namespaces: newNamespaceWatch(source, client, opts), emit: emit, gap: errStart, received: time.Now()}
+		w := &eventWatch{source: source, namespaces: newNamespaceWatch(source, client, opts), emit: emit, pendingGap: errStart, received: time.Now()}
 		return w.run(ctx)
 	})
 }
 
-// The reasons for a Gap, apart from frames that cannot be read.
+// These errors are the reasons for a Gap. A frame that cannot be read also causes a Gap, with an
+// error of its own.
 var (
 	errStart        = errors.New("the watch has just begun")
 	errNoOverlap    = errors.New("the new stream does not overlap with the previous one")
@@ -63,16 +71,18 @@ var (
 	errNewCluster   = errors.New("the indexes of the events have gone back, as in a new cluster")
 )
 
-// errLoopLeft is what the methods that report an event return when the program wants no more.
-var errLoopLeft = errors.New("the loop has ended")
+// errStopped is returned by the methods that report events when the caller has stopped iterating.
+var errStopped = errors.New("the loop has ended")
 
 const (
-	// overlapWait is how long a new stream may be silent before it has repeated a frame. Nothing marks the end of the frames that a
-	// server has stored.
+	// overlapWait is how long the watch waits for a new stream to repeat a known frame before it
+	// reports a Gap. It needs a timeout because Nomad does not mark the end of the frames that a
+	// server has buffered.
 	overlapWait = time.Second
 
-	// catchUpWait is how long a new stream may send nothing but old frames that were never seen. A server that has restarted sends those
-	// while it replays its log, and a new cluster does so forever.
+	// catchUpWait is how long a new stream may send only unknown frames with old indexes before the
+	// watch concludes that the cluster has been replaced. A restarted server also sends such
+	// frames, but only while it replays its log.
 	catchUpWait = 30 * time.Second
 
 	// refusalWait is how long a failure must last before it replaces a temporary one as the reason of an outage. A server that has just
@@ -80,34 +90,49 @@ const (
 	refusalWait = 3 * time.Second
 )
 
-// eventWatch opens one stream after the other, and reports what lies between them.
+// An eventWatch implements Events. It opens a new stream whenever the previous one ends, and
+// reports the gaps and outages between them.
 type eventWatch struct {
-	source     *eventSource
-	namespaces *namespaceWatch // nil if new namespaces do not matter
-	emit       func(StreamEvent) bool
+	source *eventSource
 
-	history  eventHistory
-	gap      error     // the reason of a Gap that is due as soon as a stream is open
-	received time.Time // when something last arrived; before that, the start of the watch
+	// namespaces detects new namespaces. It is nil if the options exclude their events anyway.
+	namespaces *namespaceWatch
 
-	outage       error     // the reason of the current Outage, or nil
-	refusedSince time.Time // since when all attempts have failed for a reason that is not temporary
+	emit func(StreamEvent) bool
+
+	history eventHistory
+
+	// pendingGap, if not nil, is the reason for a Gap to report as soon as a stream is open.
+	pendingGap error
+
+	// received is when data last arrived, or when the watch started if none has arrived yet.
+	received time.Time
+
+	// outage is the reason for the current Outage, or nil if there is none.
+	outage error
+
+	// refusedSince is when attempts started to fail with errors that are not temporary. It is zero
+	// if the last attempt succeeded or failed temporarily.
+	refusedSince time.Time
 }
 
-// run returns the error that ends the loop, or nil if the program has left it.
+// run follows the event stream until the watch ends. It returns the error that ended the watch, or
+// nil if the caller has stopped iterating.
 func (w *eventWatch) run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := w.follow(ctx)
 		switch {
-		case err == errLoopLeft || ctx.Err() != nil:
+		case err == errStopped || ctx.Err() != nil:
 			return endOf(ctx)
 		case isFinal(err):
 			return err
 		case err == errNewNamespace:
-			pause(ctx, retryPause) // until all servers have it: the next stream may come from another one
+			// Give all servers time to learn of the namespace, because the next stream may come
+			// from a different server.
+			pause(ctx, retryPause)
 		default:
-			if err := w.reportFailure(w.source.explain(ctx, err)); err != nil {
+			if err := w.reportFailure(w.source.explainEnd(ctx, err)); err != nil {
 				return endOf(ctx)
 			}
 		}
@@ -116,7 +141,7 @@ func (w *eventWatch) run(ctx context.Context) error {
 	return endOf(ctx)
 }
 
-// follow opens a stream and reports its events. It returns why the stream has ended.
+// follow opens a stream and reports its events. It returns the error that ended the stream.
 func (w *eventWatch) follow(ctx context.Context) error {
 	if w.namespaces != nil {
 		hasNew, err := w.namespaces.refresh(ctx)
@@ -124,14 +149,14 @@ func (w *eventWatch) follow(ctx context.Context) error {
 			return err
 		}
 		if hasNew {
-			w.gap = cmp.Or(w.gap, errNewNamespace)
+			w.pendingGap = cmp.Or(w.pendingGap, errNewNamespace)
 		}
 	}
-	limit := firstOpenLimit
+	timeout := firstOpenTimeout
 	if w.outage != nil {
-		limit = openLimit
+		timeout = reopenTimeout
 	}
-	stream, err := w.source.open(ctx, w.history.index, limit)
+	stream, err := w.source.open(ctx, w.history.index, timeout)
 	if err != nil {
 		return err
 	}
@@ -154,22 +179,26 @@ func (w *eventWatch) follow(ctx context.Context) error {
 	return stream.err
 }
 
-// resume reads a new stream up to the place where the previous one has ended, and reports a Gap unless the two overlap. If the stream
-// repeats a frame that was reported, nothing is missing, because a server's buffer has no holes.
+// resume reads a new stream up to the point where the previous one ended, and reports a Gap unless
+// the two overlap. If the stream repeats a frame that was already reported, nothing is missing,
+// because a server's buffer holds consecutive frames.
 //
-// All other frames up to that index are dropped. Either they have been reported, possibly as another version of Nomad writes them, or a
-// Gap stands for them.
+// Unrecognized frames up to that point are dropped. Either they have already been reported, perhaps
+// in the encoding of a different Nomad version, or a Gap covers them.
 func (w *eventWatch) resume(stream *eventStream) error {
 	if w.history.index == 0 {
-		return w.reportGap(cmp.Or(w.gap, errNoOverlap))
+		return w.reportGap(cmp.Or(w.pendingGap, errNoOverlap))
 	}
-	isCovered := w.gap != nil // nothing up to here is missing without a Gap
+	// isCovered is true while every event up to the current frame has either been reported or is
+	// covered by a Gap.
+	isCovered := w.pendingGap != nil
 	if isCovered {
-		if err := w.reportGap(w.gap); err != nil {
+		if err := w.reportGap(w.pendingGap); err != nil {
 			return err
 		}
 	}
-	var unknownSince time.Time // since when all frames have been old and unknown
+	// unknownSince is when the current run of unknown frames with old indexes started.
+	var unknownSince time.Time
 	silence := time.NewTimer(overlapWait)
 	defer silence.Stop()
 	for {
@@ -195,16 +224,19 @@ func (w *eventWatch) resume(stream *eventStream) error {
 			if err := w.reportGap(f.err); err != nil {
 				return err
 			}
-		case len(f.events) == 0: // a heartbeat
+		case len(f.events) == 0:
+			// A frame without events is a heartbeat.
 			continue
 		case f.index == w.history.index && isKnown, f.index > w.history.index && isCovered:
 			return w.reportFrame(f)
 		case f.index > w.history.index:
 			return w.reportGapBefore(f, errNoOverlap)
 		case isKnown:
-			isCovered, unknownSince = true, time.Time{}
+			isCovered = true
+			unknownSince = time.Time{}
 		case unknownSince.IsZero():
-			isCovered, unknownSince = false, time.Now()
+			isCovered = false
+			unknownSince = time.Now()
 		case time.Since(unknownSince) < catchUpWait, f.index == w.history.index:
 			isCovered = false
 		default:
@@ -244,22 +276,25 @@ func (w *eventWatch) reportFrame(f frame) error {
 }
 
 func (w *eventWatch) reportGap(reason error) error {
-	w.gap = nil
+	w.pendingGap = nil
 	return w.report(StreamEvent{Kind: Gap, Err: reason, Time: time.Now().Round(0)})
 }
 
-// reportOpen reports the end of an outage, if there is one.
+// reportOpen records that a stream has been opened, and reports OutageOver if that ends an outage.
 func (w *eventWatch) reportOpen() error {
 	wasOutage := w.outage != nil
 	over := w.periodEvent(OutageOver, nil)
-	w.outage, w.refusedSince, w.received = nil, time.Time{}, time.Now()
+	w.outage = nil
+	w.refusedSince = time.Time{}
+	w.received = time.Now()
 	if !wasOutage {
 		return nil
 	}
 	return w.report(over)
 }
 
-// reportFailure reports an Outage for the first failure, and another one if a temporary failure is followed by one that is not.
+// reportFailure reports an Outage when a stream first fails. If that failure was temporary, it
+// reports a second Outage once attempts have failed with permanent errors for refusalWait.
 func (w *eventWatch) reportFailure(reason error) error {
 	if errors.Is(reason, nomad.ErrUnavailable) {
 		w.refusedSince = time.Time{}
@@ -267,8 +302,8 @@ func (w *eventWatch) reportFailure(reason error) error {
 		w.refusedSince = time.Now()
 	}
 	staysRefused := !w.refusedSince.IsZero() && time.Since(w.refusedSince) >= refusalWait
-	isWorse := staysRefused && errors.Is(w.outage, nomad.ErrUnavailable)
-	if w.outage != nil && !isWorse {
+	becamePermanent := staysRefused && errors.Is(w.outage, nomad.ErrUnavailable)
+	if w.outage != nil && !becamePermanent {
 		return nil
 	}
 	w.outage = reason
@@ -282,19 +317,24 @@ func (w *eventWatch) periodEvent(kind Kind, err error) StreamEvent {
 
 func (w *eventWatch) report(event StreamEvent) error {
 	if !w.emit(event) {
-		return errLoopLeft
+		return errStopped
 	}
 	return nil
 }
 
-// eventHistory remembers the events that were reported last. An index does not identify them, because one index can have several frames,
-// even for the same object.
+// An eventHistory remembers the most recently reported events by their digests. An index alone does
+// not identify an event, because several frames can have the same index, even for the same object.
 type eventHistory struct {
-	index         uint64          // the highest one; 0 before the first event
-	recent, older map[uint64]bool // the digests of the events
+	// index is the highest index reported so far, or 0 before the first event.
+	index uint64
+
+	// recent and older are sets of digests. When recent is full, it replaces older, which bounds
+	// the memory that the history uses.
+	recent, older map[uint64]bool
 }
 
-// historySize is how many events are remembered at least. Twice as many take about 2 MB.
+// historySize is the number of digests in a full set. An eventHistory holds up to two such sets,
+// which take about 2 MB together.
 const historySize = 1 << 15
 
 // add remembers an event, and reports whether it is new.
@@ -304,7 +344,8 @@ func (h *eventHistory) add(index, digest uint64) bool {
 		return false
 	}
 	if h.recent == nil || len(h.recent) == historySize {
-		h.recent, h.older = map[uint64]bool{}, h.recent
+		h.older = h.recent
+		h.recent = map[uint64]bool{}
 	}
 	h.recent[digest] = true
 	return true

@@ -10,38 +10,44 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// StreamEvent is an event reported by Events: a Change in the cluster, a Gap, an Outage or an OutageOver.
+// StreamEvent is an event reported by Events: a Change in the cluster, a Gap, an Outage or an
+// OutageOver.
 //
-// The object of a Change can contain passwords, for example in the environment of a job. It is never printed or logged, and only Decode
-// returns it.
+// The object of a Change can contain passwords, for example in the environment of a job. It is
+// never printed or logged, and only Decode returns it.
 type StreamEvent struct {
 	Kind Kind
 
-	// Topic is the type of the object, such as "Job". Type is the write that changed it, such as "JobRegistered". One write can change
-	// objects of several topics, so a job can also arrive with the Type "EvaluationUpdated".
+	// Topic is the type of the object, such as "Job". Type is the write that changed it, such as
+	// "JobRegistered". One write can change objects of several topics, so a job can also arrive
+	// with the Type "EvaluationUpdated".
 	Topic, Type string
 
-	// Key is the ID or name of the object. Namespace is empty for objects that have none, such as nodes.
+	// Key is the ID or name of the object. Namespace is empty for objects that have none, such as
+	// nodes.
 	Key, Namespace string
 
-	// Index is the Raft index of the write. Several changes can have the same index, even changes to the same object.
+	// Index is the Raft index of the write. Several changes can have the same index, even changes
+	// to the same object.
 	Index uint64
 
-	// Deleted reports that a job or a variable no longer exists. Nomad 1.11.3 and later set it. For other objects, check for a Type
-	// such as "ACLTokenDeleted".
+	// Deleted reports that a job or a variable no longer exists. Nomad 1.11.3 and later set it. For
+	// other objects, check for a Type such as "ACLTokenDeleted".
 	Deleted bool
 
 	// Err is the reason for a Gap or an Outage. It is nil for the other kinds.
 	Err error
 
-	// Since is when data last arrived before an outage, or when the watch started if no data has arrived. It is zero for Change and
-	// Gap.
+	// Since is when data last arrived before an outage, or when the watch started if no data has
+	// arrived. It is zero for Change and Gap.
 	Since time.Time
 
 	// Time is when the change was received, or when the gap, the outage or its end was noticed.
 	Time time.Time
 
-	payload *string // package fmt never prints what a pointer to a string points to
+	// payload is a pointer so that package fmt prints its address and not the secrets that it may
+	// contain.
+	payload *string
 }
 
 func (e StreamEvent) period() period { return period{e.Kind, e.Since, e.Time, e.Err} }
@@ -65,9 +71,10 @@ func (e StreamEvent) String() string {
 	return show.Line(text)
 }
 
-// MarshalJSON encodes the event as a JSON object with the fields kind, time, topic, type, key, namespace, index, deleted, since,
-// duration and error. duration is the length of an outage that is over, such as "1m30s". Fields that do not apply to the event's kind
-// are omitted, and the changed object is never included.
+// MarshalJSON encodes the event as a JSON object with the fields kind, time, topic, type, key,
+// namespace, index, deleted, since, duration and error. duration is the length of an outage that is
+// over, such as "1m30s". Fields that do not apply to the event's kind are omitted, and the changed
+// object is never included.
 func (e StreamEvent) MarshalJSON() ([]byte, error) {
 	return show.JSON(struct {
 		header
@@ -80,11 +87,13 @@ func (e StreamEvent) MarshalJSON() ([]byte, error) {
 	}{e.period().header(), e.Topic, e.Type, e.Key, e.Namespace, e.Index, e.Deleted})
 }
 
-// Decode decodes the object of a Change with encoding/json. into is a pointer to a type of your own or from Nomad's official client,
-// such as an *api.Job for the topic Job. For the topic Variable, the object is the variable's metadata.
+// Decode decodes the object of a Change with encoding/json. into is a pointer to a type of your own
+// or from Nomad's official client, such as an *api.Job for the topic Job. For the topic Variable,
+// the object is the variable's metadata.
 //
-// The error matches ErrInvalidArgument if the event is not a Change or into is not a pointer. It matches ErrInvalidResponse if the
-// event has no object or the object does not fit the type. The error never contains values from the object.
+// The error matches ErrInvalidArgument if the event is not a Change or into is not a pointer. It
+// matches ErrInvalidResponse if the event has no object or the object does not fit the type. The
+// error never contains values from the object.
 func (e StreamEvent) Decode(into any) error {
 	if e.payload == nil {
 		return fmt.Errorf("%w: Decode: the event has the kind %q: want a Change that watch.Events has reported", nomad.ErrInvalidArgument, e.Kind)
@@ -100,15 +109,17 @@ func (e StreamEvent) Decode(into any) error {
 	if errors.As(err, new(*json.InvalidUnmarshalError)) {
 		return fmt.Errorf("%w: Decode(%T): want a pointer that is not nil", nomad.ErrInvalidArgument, into)
 	}
-	// The errors of package json and of UnmarshalJSON methods repeat the value, so they are not passed on.
+	// Do not wrap err, because errors from package json and from UnmarshalJSON methods can quote
+	// values from the object.
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Field != "" {
 		return fmt.Errorf("%w: %v: the field %s does not fit into %v", nomad.ErrInvalidResponse, e, show.Line(mismatch.Field), mismatch.Type)
 	}
 	return fmt.Errorf("%w: %v: the object does not fit into %T", nomad.ErrInvalidResponse, e, into)
 }
 
-// objectOf returns the object in a payload, or nil. It usually has the name of the topic. Volumes, plugins, auth methods and variables have
-// other names, and are the only object in their payload.
+// objectOf returns the changed object in an event's payload, or nil if it finds none. The object's
+// key is usually the name of the topic. Volumes, plugins, auth methods and variables use other
+// keys, but each is the only object in its payload.
 func objectOf(topic, payload string) json.RawMessage {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(payload), &members); err != nil {

@@ -14,35 +14,42 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// frame is a line of an event stream: the events of one write, or none for a heartbeat.
+// A frame is one line of an event stream. It holds the events of one write, or no events if it is a
+// heartbeat.
 type frame struct {
 	index  uint64
 	events []frameEvent
-	err    error // why the line was skipped, if it was
+	err    error // the reason why the line could not be read, or nil
 }
 
-// frameEvent is an event as Nomad sends it.
+// A frameEvent is one decoded event of a frame.
 type frameEvent struct {
 	topic, kind, key, namespace string
 	deleted                     bool
 	payload                     string
-	digest                      uint64 // of the whole event, with its index
+	digest                      uint64 // a hash of the whole event and the index of its frame
 }
 
-// frameReader reads the frames of a stream. None of its errors repeats what it has read, because frames hold passwords.
+// A frameReader splits an event stream into frames. Its errors never quote the stream, because
+// frames can contain passwords.
 type frameReader struct {
-	lines      *bufio.Reader
-	maxSize    int64
-	isSkipping bool // the rest of the current line, which is too long
+	lines   *bufio.Reader
+	maxSize int64
+
+	// isSkipping is true while the reader discards the rest of a line that exceeds maxSize.
+	isSkipping bool
 }
 
 func newFrameReader(stream io.Reader, maxSize int64) *frameReader {
 	return &frameReader{lines: bufio.NewReaderSize(stream, 32<<10), maxSize: maxSize}
 }
 
-// next returns the next frame, or why the stream has ended.
+// next returns the next frame, or the error that ended the stream. A line that is too long or
+// malformed does not end the stream, and is returned as a frame whose err is set.
 func (r *frameReader) next() (frame, error) {
-	var line []byte // not kept between calls, because a single frame can be huge
+	// The buffer is not reused between calls, because one huge frame would keep its memory
+	// allocated.
+	var line []byte
 	for {
 		piece, err := r.lines.ReadSlice('\n')
 		isComplete := err == nil
@@ -65,7 +72,8 @@ func (r *frameReader) next() (frame, error) {
 	}
 }
 
-// asEncodingJSON accepts the same input as encoding/json. Jobs contain whatever their authors have written.
+// asEncodingJSON makes the decoder accept invalid UTF-8 and duplicate names, as encoding/json does.
+// Events include jobs, which can contain arbitrary text.
 var asEncodingJSON = json.JoinOptions(jsontext.AllowInvalidUTF8(true), jsontext.AllowDuplicateNames(true))
 
 var errNoFrame = fmt.Errorf("%w: a line of the event stream is neither a heartbeat nor a list of events", nomad.ErrInvalidResponse)
@@ -90,7 +98,8 @@ func parseFrame(line []byte) frame {
 
 var digestSeed = maphash.MakeSeed()
 
-// UnmarshalJSON decodes an event. Its digest does not depend on the order of the members of objects, which differs between streams.
+// UnmarshalJSON decodes an event and computes its digest. It sorts the keys of all objects before
+// hashing, because their order differs between streams.
 func (e *frameEvent) UnmarshalJSON(text []byte) error {
 	sorted, err := jsontext.AppendFormat(nil, text, asEncodingJSON, jsontext.ReorderRawObjects(true))
 	if err != nil {
@@ -108,7 +117,9 @@ func (e *frameEvent) UnmarshalJSON(text []byte) error {
 		return errors.New("the event has no topic")
 	}
 	if sent.Topic == "HostVolume" && sent.Key == "" && len(sent.FilterKeys) > 0 {
-		sent.Key = sent.FilterKeys[0] // Nomad leaves out the key of a deleted host volume, and lists its ID first here
+		// Nomad omits the key of a deleted host volume, but lists the volume's ID as the first
+		// filter key.
+		sent.Key = sent.FilterKeys[0]
 	}
 	var payload struct{ Deleted bool }
 	if sent.Payload.Kind() == '{' {
@@ -123,13 +134,14 @@ func (e *frameEvent) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// endOfStream returns why a stream has ended. rest is what came after the last line break: before Nomad 1.11.2 that is the server's reason,
-// but it can also be a part of a frame.
+// endOfStream returns the error for a stream whose last read failed with err. rest is the data
+// after the last line break. Before Nomad 1.11.2 it can hold the server's reason for ending the
+// stream, but it can also be an incomplete frame, so it is never quoted.
 func endOfStream(rest []byte, err error) error {
 	endsWith := func(text string) bool { return bytes.HasSuffix(rest, []byte(text)) }
 	switch {
 	case endsWith("ACL token expired"):
-		return withMeanings(errors.New("the event stream has ended, because the ACL token has expired"), nomad.ErrInvalidToken, nomad.ErrPermissionDenied)
+		return classify(errors.New("the event stream has ended, because the ACL token has expired"), nomad.ErrInvalidToken, nomad.ErrPermissionDenied)
 	case endsWith("event dropped from buffer"):
 		err = errors.New("the loop has fallen behind by more events than the server keeps")
 	case endsWith("client should resubscribe"):
@@ -137,15 +149,16 @@ func endOfStream(rest []byte, err error) error {
 	case err == io.EOF:
 		err = errors.New("the agent has closed the connection")
 	}
-	return withMeanings(fmt.Errorf("the event stream has ended: %w", err), nomad.ErrStreamEnded, nomad.ErrUnavailable)
+	return classify(fmt.Errorf("the event stream has ended: %w", err), nomad.ErrStreamEnded, nomad.ErrUnavailable)
 }
 
-// meaningfulError is an error that also matches errors of package nomad, whose texts would add nothing to its own.
-type meaningfulError struct {
+// A classifiedError wraps an error so that it also matches errors of package nomad, such as
+// ErrUnavailable, without adding their text to its message.
+type classifiedError struct {
 	error
-	meanings []error
+	kinds []error
 }
 
-func withMeanings(err error, meanings ...error) error { return &meaningfulError{err, meanings} }
+func classify(err error, kinds ...error) error { return &classifiedError{err, kinds} }
 
-func (e *meaningfulError) Unwrap() []error { return append([]error{e.error}, e.meanings...) }
+func (e *classifiedError) Unwrap() []error { return append([]error{e.error}, e.kinds...) }

@@ -11,33 +11,39 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// namespaceWatch finds new namespaces. Since Nomad 1.9.6, a stream of all namespaces includes only those that existed when it was opened.
+// A namespaceWatch detects newly created namespaces. Since Nomad 1.9.6, a stream for all namespaces
+// includes only the ones that existed when it was opened, so it has to be reopened for a new one.
 type namespaceWatch struct {
-	once     *nomad.Client // without retries, for the list before a stream is opened
-	retrying *nomad.Client // for the blocking queries while it is open
+	// noRetries lists the namespaces before a stream is opened.
+	noRetries *nomad.Client
+
+	// retrying sends the blocking queries while a stream is open.
+	retrying *nomad.Client
 
 	known  map[namespace]bool
-	index  uint64 // of the last list
-	hasNew bool   // a list has had a new namespace since refresh last said so
+	index  uint64 // the Raft index of the latest list
+	hasNew bool   // whether a new namespace has appeared since refresh last reported one
 }
 
-// namespace identifies a namespace. One that is deleted and created again is another one.
+// A namespace identifies a Nomad namespace. It includes CreateIndex so that a namespace that is
+// deleted and created again counts as new.
 type namespace struct {
 	Name        string
 	CreateIndex uint64
 }
 
-// newNamespaceWatch returns nil if new namespaces do not matter.
+// newNamespaceWatch returns a namespaceWatch, or nil if opts selects no events from namespaces that
+// are created later.
 func newNamespaceWatch(source *eventSource, client *nomad.Client, opts EventOptions) *namespaceWatch {
 	if !opts.includesNewNamespaces(client.Namespace()) {
 		return nil
 	}
-	return &namespaceWatch{once: source.client, retrying: client}
+	return &namespaceWatch{noRetries: source.client, retrying: client}
 }
 
 // refresh lists the namespaces before a stream is opened, and reports whether there is a new one.
 func (n *namespaceWatch) refresh(ctx context.Context) (bool, error) {
-	_, err := limited(ctx, func(ctx context.Context) (any, error) { return nil, n.list(ctx, n.once, url.Values{}) })
+	_, err := pollWithTimeout(ctx, func(ctx context.Context) (any, error) { return nil, n.list(ctx, n.noRetries, url.Values{}) })
 	if err != nil {
 		return false, err
 	}
@@ -46,21 +52,28 @@ func (n *namespaceWatch) refresh(ctx context.Context) (bool, error) {
 	return hasNew, nil
 }
 
-// awaitNew returns errNewNamespace when a namespace has been created, or why that cannot be found out any more.
+// awaitNew blocks until a namespace is created, and then returns errNewNamespace. It returns a
+// different error if the namespaces cannot be listed or the context ends.
 func (n *namespaceWatch) awaitNew(ctx context.Context) error {
-	const minPoll = 250 * time.Millisecond // for a proxy that does not wait
-	// The first list does not wait. It shows the state of the stream's server, which after a failover is not the one that refresh has asked.
+	// minPoll prevents a busy loop if a proxy answers blocking queries immediately.
+	const minPoll = 250 * time.Millisecond
+
+	// The first query does not block. It gets the current list from the stream's server, which
+	// after a failover is not the server that refresh asked.
 	query := url.Values{}
 	for ctx.Err() == nil {
 		began := time.Now()
 		err := n.list(ctx, n.retrying, query)
-		// The next query waits no longer than the stream does for a heartbeat, so that a load balancer ends neither.
+		// Later queries block for no longer than the stream's heartbeat interval, so a load
+		// balancer that keeps the stream open does not time them out either.
 		query = url.Values{"index": {strconv.FormatUint(n.index, 10)}, "wait": {"30s"}}
 		switch {
 		case n.hasNew:
 			return errNewNamespace
 		case errors.Is(err, nomad.ErrClosed):
-			<-ctx.Done() // an open stream outlives its Client
+			// Closing the Client does not end an open stream, so wait instead of returning the
+			// error.
+			<-ctx.Done()
 		case err != nil:
 			return err
 		default:
@@ -70,8 +83,9 @@ func (n *namespaceWatch) awaitNew(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// list lists the namespaces, and notes whether there is one that the previous list did not have. It asks for the state of the server
-// itself, which determines the namespaces of its streams, and which can be behind the leader's.
+// list fetches the namespaces and sets hasNew if one of them was not in the previous list. It uses
+// a stale read, because a stream's namespaces depend on its own server's state, which can lag
+// behind the leader's.
 func (n *namespaceWatch) list(ctx context.Context, client *nomad.Client, query url.Values) error {
 	query.Set("stale", "true")
 	var namespaces []namespace
@@ -84,6 +98,7 @@ func (n *namespaceWatch) list(ctx context.Context, client *nomad.Client, query u
 		current[ns] = true
 		n.hasNew = n.hasNew || !n.known[ns]
 	}
-	n.known, n.index = current, res.Index()
+	n.known = current
+	n.index = res.Index()
 	return nil
 }

@@ -13,36 +13,43 @@ import (
 // DefaultMaxFrameSize is the default for EventOptions.MaxFrameSize, in bytes.
 const DefaultMaxFrameSize = 64 << 20
 
-// EventOptions select which events Events reports. The zero value selects all topics in the Client's namespace.
+// EventOptions select which events Events reports. The zero value selects all topics in the
+// Client's namespace.
 type EventOptions struct {
-	// Topics maps each topic to the keys to follow, as in {"Job": {"web"}, "Node": nil}. A topic without keys selects all of its keys,
-	// and an empty map selects all topics. A key is the ID or name of an object. A job's ID also selects its evaluations, allocations,
-	// deployments and services. Nomad cannot select a key that contains a colon.
+	// Topics maps each topic to the keys to follow, as in {"Job": {"web"}, "Node": nil}. A topic
+	// without keys selects all of its keys, and an empty map selects all topics. A key is the ID or
+	// name of an object. A job's ID also selects its evaluations, allocations, deployments and
+	// services. Nomad cannot select a key that contains a colon.
 	//
-	// The topics are ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken, Allocation, CSIPlugin, CSIVolume, Deployment,
-	// Evaluation, HostVolume, Job, Node, NodePool, Operator, Service and Variable, or "*" on its own for all of them. If ACLs are
-	// enabled, a server whose version does not have one of the topics refuses the whole stream, unless the token is a management token.
-	// Otherwise it sends no events for that topic.
+	// The topics are ACLAuthMethod, ACLBindingRule, ACLPolicy, ACLRole, ACLToken, Allocation,
+	// CSIPlugin, CSIVolume, Deployment, Evaluation, HostVolume, Job, Node, NodePool, Operator,
+	// Service and Variable, or "*" on its own for all of them. If ACLs are enabled, a server whose
+	// version does not have one of the topics refuses the whole stream, unless the token is a
+	// management token. Otherwise it sends no events for that topic.
 	Topics map[string][]string
 
-	// Namespace is the namespace to follow, or "*" for all namespaces. It does not have to exist yet. If it is empty, the Client's
-	// namespace is used. Objects without a namespace, such as nodes, are always reported.
+	// Namespace is the namespace to follow, or "*" for all namespaces. It does not have to exist
+	// yet. If it is empty, the Client's namespace is used. Objects without a namespace, such as
+	// nodes, are always reported.
 	//
-	// With "*", Events also watches the list of namespaces on a second connection. When a namespace is created, it reopens the stream
-	// and reports a Gap. Since Nomad 1.9.6, "*" requires a token with permissions in every namespace. A load balancer or a client agent
-	// can send the stream to a server that lags by a few seconds, and the list to another server. A namespace created during those
-	// seconds can then be missing until the stream is reopened.
+	// With "*", Events also watches the list of namespaces on a second connection. When a namespace
+	// is created, it reopens the stream and reports a Gap. Since Nomad 1.9.6, "*" requires a token
+	// with permissions in every namespace. A load balancer or a client agent can send the stream to
+	// a server that lags by a few seconds, and the list to another server. A namespace created
+	// during those seconds can then be missing until the stream is reopened.
 	Namespace string
 
-	// MaxFrameSize limits the combined size of the events of a single write, in bytes. Events that exceed it are skipped and reported
-	// as a Gap. Memory use is at most a small multiple of this size. 0 means DefaultMaxFrameSize.
+	// MaxFrameSize limits the combined size of the events of a single write, in bytes. Events that
+	// exceed it are skipped and reported as a Gap. Memory use is at most a small multiple of this
+	// size. 0 means DefaultMaxFrameSize.
 	MaxFrameSize int64
 }
 
-// wildcard stands for all topics, keys or namespaces.
+// wildcard selects all topics, all keys or all namespaces.
 const wildcard = "*"
 
-// topicHasNamespaces has all topics of Nomad, and whether their objects belong to namespaces.
+// topicHasNamespaces lists every topic that Nomad has, and says whether the topic's objects belong
+// to namespaces.
 var topicHasNamespaces = map[string]bool{
 	"ACLAuthMethod":  false,
 	"ACLBindingRule": false,
@@ -64,15 +71,16 @@ var topicHasNamespaces = map[string]bool{
 	wildcard:         true,
 }
 
-// namespaceForm matches what Namespace may be.
-var namespaceForm = regexp.MustCompile(`^(\*|[a-zA-Z0-9-]{0,128})$`)
+// validNamespace matches the valid values of EventOptions.Namespace.
+var validNamespace = regexp.MustCompile(`^(\*|[a-zA-Z0-9-]{0,128})$`)
 
-// check refuses the options to which Nomad would respond with silence.
+// check validates the options. Nomad would often accept a mistake, such as an unknown topic, and
+// just send no events.
 func (o EventOptions) check() error {
 	if o.MaxFrameSize < 0 {
 		return fmt.Errorf("MaxFrameSize %d: want a number of bytes, or 0 for %d", o.MaxFrameSize, DefaultMaxFrameSize)
 	}
-	if !namespaceForm.MatchString(o.Namespace) {
+	if !validNamespace.MatchString(o.Namespace) {
 		return fmt.Errorf("namespace %q: want up to 128 letters, digits and hyphens, or %q for all", o.Namespace, wildcard)
 	}
 	for _, topic := range slices.Sorted(maps.Keys(o.Topics)) {
@@ -91,7 +99,7 @@ func (o EventOptions) check() error {
 	return nil
 }
 
-// query returns the query of the stream, without its index.
+// query returns the query parameters for the stream, except for the index.
 func (o EventOptions) query() url.Values {
 	query := url.Values{}
 	if o.Namespace != "" {
@@ -100,7 +108,9 @@ func (o EventOptions) query() url.Values {
 	for _, topic := range slices.Sorted(maps.Keys(o.Topics)) {
 		keys := o.Topics[topic]
 		if len(keys) == 0 || slices.Contains(keys, wildcard) {
-			keys = []string{wildcard} // beside another key, Nomad would take it literally
+			// Send the wildcard alone, because Nomad treats it as a literal key if there are
+			// others.
+			keys = []string{wildcard}
 		}
 		for _, key := range keys {
 			query.Add("topic", topic+":"+key)
@@ -109,9 +119,10 @@ func (o EventOptions) query() url.Values {
 	return query
 }
 
-// includesNewNamespaces reports whether the events of a namespace that is created later are wanted.
-func (o EventOptions) includesNewNamespaces(ofClient string) bool {
-	if cmp.Or(o.Namespace, ofClient) != wildcard {
+// includesNewNamespaces reports whether the options select events from namespaces that are created
+// after the stream has been opened.
+func (o EventOptions) includesNewNamespaces(clientNamespace string) bool {
+	if cmp.Or(o.Namespace, clientNamespace) != wildcard {
 		return false
 	}
 	for topic := range o.Topics {

@@ -23,22 +23,26 @@ const (
 )
 
 const (
-	// heartbeatLimit is how long a stream may be silent while it is read. Agents send a heartbeat every 30 s. Since Nomad 1.11.2, its
-	// absence is the only sign that a server has given up a stream.
-	heartbeatLimit = 40 * time.Second
+	// heartbeatTimeout is how long a read from a stream may wait for data. Agents send a heartbeat
+	// every 30 s. Since Nomad 1.11.2, a missing heartbeat is the only sign that a server has
+	// abandoned a stream.
+	heartbeatTimeout = 40 * time.Second
 
-	// These are how long a stream may take to begin: before an Outage is reported, and after that. The Client gives each agent up to 30 s,
-	// because since Nomad 1.11.2 a refusal can take that long, and asks them one after the other.
-	firstOpenLimit = 40 * time.Second
-	openLimit      = 2 * time.Minute
+	// firstOpenTimeout limits the time to open a stream before an Outage has been reported, and
+	// reopenTimeout limits it during an outage. The latter is longer because the Client tries the
+	// agents in turn and gives each up to 30 s. Since Nomad 1.11.2, an agent can take that long to
+	// refuse a stream.
+	firstOpenTimeout = 40 * time.Second
+	reopenTimeout    = 2 * time.Minute
 
-	// questionLimit is for requests that only improve an error.
-	questionLimit = time.Second
+	// probeTimeout limits the requests that are sent only to find out why a stream has failed.
+	probeTimeout = time.Second
 )
 
-// eventSource opens event streams.
+// An eventSource opens event streams for one set of EventOptions.
 type eventSource struct {
-	client       *nomad.Client // without retries, so that a failure is known at once
+	// client has retries disabled, so that the watch learns of a failure immediately.
+	client       *nomad.Client
 	query        url.Values
 	maxFrameSize int64
 }
@@ -50,36 +54,42 @@ func newEventSource(client *nomad.Client, opts EventOptions) (*eventSource, erro
 	if err := opts.check(); err != nil {
 		return nil, fmt.Errorf("%w: watch.Events: %w", nomad.ErrInvalidArgument, err)
 	}
-	once, err := client.With(nomad.WithRetries(0))
+	noRetries, err := client.With(nomad.WithRetries(0))
 	if err != nil {
 		return nil, err
 	}
-	return &eventSource{client: once, query: opts.query(), maxFrameSize: cmp.Or(opts.MaxFrameSize, DefaultMaxFrameSize)}, nil
+	return &eventSource{client: noRetries, query: opts.query(), maxFrameSize: cmp.Or(opts.MaxFrameSize, DefaultMaxFrameSize)}, nil
 }
 
-// eventStream is a stream that is open.
+// An eventStream is an open event stream, which a goroutine reads in the background.
 type eventStream struct {
-	frames chan frame // closed when the stream has ended
-	err    error      // why it has ended; set before frames is closed
+	// frames delivers the stream's frames, and is closed when the stream ends.
+	frames chan frame
+
+	// err is the reason why the stream ended. It is set before frames is closed.
+	err error
 
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	running sync.WaitGroup
 }
 
-// open opens a stream that begins at an index, and returns when its first line has arrived.
-func (s *eventSource) open(ctx context.Context, index uint64, limit time.Duration) (*eventStream, error) {
+// open opens a stream that starts at index, and returns once its first line has arrived. It fails
+// if that takes longer than timeout.
+func (s *eventSource) open(ctx context.Context, index uint64, timeout time.Duration) (*eventStream, error) {
 	stream := &eventStream{frames: make(chan frame)}
 	stream.ctx, stream.end = context.WithCancelCause(ctx)
-	late := time.AfterFunc(limit, func() { stream.end(stalled("the event stream has not begun within %v", limit)) })
+	late := time.AfterFunc(timeout, func() { stream.end(stalled("the event stream has not begun within %v", timeout)) })
 	defer late.Stop()
 	body, err := s.request(stream.ctx, index)
 	if err != nil {
 		return nil, stream.fail(err)
 	}
-	reader := newFrameReader(&liveReader{body, stream.end}, s.maxFrameSize)
+	reader := newFrameReader(&idleTimeoutReader{body, stream.end}, s.maxFrameSize)
 	first, err := reader.next()
-	if err == nil && first.err == errNoFrame { // such as a web page
+	// If the first line is not a frame, the response is not an event stream. It could be a proxy's
+	// web page, for example.
+	if err == nil && first.err == errNoFrame {
 		err = first.err
 	}
 	if err != nil {
@@ -95,7 +105,8 @@ func (s *eventSource) open(ctx context.Context, index uint64, limit time.Duratio
 	return stream, nil
 }
 
-// forward passes frames on until the stream ends. It reads the next one only when the previous one has been taken.
+// forward sends f and all following frames to s.frames until the stream ends. It reads the next
+// frame only after the previous one has been received.
 func (s *eventStream) forward(f frame, reader *frameReader) (err error) {
 	for err == nil {
 		select {
@@ -108,13 +119,14 @@ func (s *eventStream) forward(f frame, reader *frameReader) (err error) {
 	return err
 }
 
-// fail ends the stream. It returns err, or the earlier reason of which err is only a consequence.
+// fail ends the stream with err and returns err. If the stream has already ended, it returns the
+// original reason instead, because err is then only a consequence.
 func (s *eventStream) fail(err error) error {
 	s.end(err)
 	return context.Cause(s.ctx)
 }
 
-// endWith runs a function beside the stream, and ends the stream with its error.
+// endWith runs await in a new goroutine, and ends the stream with the error that it returns.
 func (s *eventStream) endWith(await func(context.Context) error) {
 	s.running.Go(func() { s.end(await(s.ctx)) })
 }
@@ -124,23 +136,24 @@ func (s *eventStream) close() {
 	s.running.Wait()
 }
 
-// liveReader ends a stream on which nothing arrives while it is read. The time that the loop takes does not count.
-type liveReader struct {
+// An idleTimeoutReader ends a stream when a Read receives nothing for heartbeatTimeout. Time
+// between reads does not count, so a slow caller cannot trigger the timeout.
+type idleTimeoutReader struct {
 	body io.Reader
 	end  context.CancelCauseFunc
 }
 
-func (r *liveReader) Read(p []byte) (int, error) {
-	silence := time.AfterFunc(heartbeatLimit, func() { r.end(stalled("the event stream has had no heartbeat for %v", heartbeatLimit)) })
+func (r *idleTimeoutReader) Read(p []byte) (int, error) {
+	silence := time.AfterFunc(heartbeatTimeout, func() { r.end(stalled("the event stream has had no heartbeat for %v", heartbeatTimeout)) })
 	defer silence.Stop()
 	return r.body.Read(p)
 }
 
-func stalled(format string, limit time.Duration) error {
-	return withMeanings(fmt.Errorf(format, limit), nomad.ErrStreamStalled, nomad.ErrUnavailable)
+func stalled(format string, timeout time.Duration) error {
+	return classify(fmt.Errorf(format, timeout), nomad.ErrStreamStalled, nomad.ErrUnavailable)
 }
 
-// request returns the body of a stream.
+// request requests a stream that starts at index, and returns the body of the response.
 func (s *eventSource) request(ctx context.Context, index uint64) (io.ReadCloser, error) {
 	address := s.client.Address()
 	if strings.HasPrefix(address, "unix:") {
@@ -153,67 +166,73 @@ func (s *eventSource) request(ctx context.Context, index uint64) (io.ReadCloser,
 		return nil, err
 	}
 	res, err := s.client.HTTPClient().Do(req)
-	if failed, ok := err.(*url.Error); ok { // it names the first address, whichever agent was asked
+	// Strip the url.Error, because it names the Client's first address even if the request went to
+	// another agent.
+	if failed, ok := err.(*url.Error); ok {
 		err = failed.Err
 	}
 	if errors.Is(err, nomad.ErrStreamStalled) {
-		return nil, s.whySilent(ctx, err)
+		return nil, s.explainSilence(ctx, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("the event stream cannot be opened: %w", err)
 	}
 	if res.StatusCode != http.StatusOK {
 		res.Body.Close()
-		return nil, s.whyRefused(ctx, res.StatusCode)
+		return nil, s.explainRefusal(ctx, res.StatusCode)
 	}
 	return res.Body, nil
 }
 
-// whySilent explains a stream that has a status but no first heartbeat. Since Nomad 1.11.2 that is how an agent refuses a stream, until it
-// happens to close the connection. It is a temporary failure only if other requests fail too.
-func (s *eventSource) whySilent(ctx context.Context, err error) error {
-	if s.ask(ctx, &nomad.Request{Path: namespacesPath}) != nil {
-		return withMeanings(fmt.Errorf("the event stream cannot be opened: %w", err), nomad.ErrUnavailable)
+// explainSilence returns the error for a stream whose response headers arrived, but whose first
+// heartbeat did not. Since Nomad 1.11.2, that is how an agent refuses a stream, so the failure
+// counts as temporary only if another request fails too.
+func (s *eventSource) explainSilence(ctx context.Context, err error) error {
+	if s.probe(ctx, &nomad.Request{Path: namespacesPath}) != nil {
+		return classify(fmt.Errorf("the event stream cannot be opened: %w", err), nomad.ErrUnavailable)
 	}
 	const text = "the event stream has not begun, although the agent responds: the token may not read these topics, or a proxy buffers the stream"
-	return withMeanings(errors.New(text), nomad.ErrStreamStalled, nomad.ErrPermissionDenied)
+	return classify(errors.New(text), nomad.ErrStreamStalled, nomad.ErrPermissionDenied)
 }
 
-// whyRefused repeats a request for a stream with Do, whose error says what a status means and has no secrets. If it is not refused a
-// second time, the failure was temporary.
-func (s *eventSource) whyRefused(ctx context.Context, status int) error {
-	err := s.ask(ctx, &nomad.Request{Path: eventsPath, Query: s.query})
+// explainRefusal returns the error for a stream that was refused with the given status. It repeats
+// the request with Client.Do, which classifies the response and redacts secrets. If the second
+// request is not refused, the failure counts as temporary.
+func (s *eventSource) explainRefusal(ctx context.Context, status int) error {
+	err := s.probe(ctx, &nomad.Request{Path: eventsPath, Query: s.query})
 	refusal, ok := errors.AsType[*nomad.APIError](err)
 	switch {
 	case !ok:
-		return withMeanings(fmt.Errorf("the event stream cannot be opened: status %d", status), nomad.ErrUnavailable)
+		return classify(fmt.Errorf("the event stream cannot be opened: status %d", status), nomad.ErrUnavailable)
 	case strings.Contains(refusal.Message, "EventBroker not configured"):
-		return withMeanings(fmt.Errorf("%w: the server's setting enable_event_broker is off", err), nomad.ErrUnsupported)
+		return classify(fmt.Errorf("%w: the server's setting enable_event_broker is off", err), nomad.ErrUnsupported)
 	}
 	return err
 }
 
-// explain returns the leader's refusal of the token if that is why a stream has ended, and otherwise err. A stream ends in the same way for
-// a token that was deleted as for other reasons. Every valid token may list namespaces.
-func (s *eventSource) explain(ctx context.Context, err error) error {
+// explainEnd checks whether a stream ended because its token is no longer valid. It returns an
+// error that says so, or otherwise err. The stream itself does not reveal that a token was deleted,
+// so explainEnd lists the namespaces, which every valid token is allowed to do.
+func (s *eventSource) explainEnd(ctx context.Context, err error) error {
 	hasEnded := errors.Is(err, nomad.ErrStreamEnded) || errors.Is(err, nomad.ErrStreamStalled)
 	if !hasEnded || errors.Is(err, nomad.ErrPermissionDenied) {
 		return err
 	}
-	refusal, ok := errors.AsType[*nomad.APIError](s.ask(ctx, &nomad.Request{Path: namespacesPath}))
+	refusal, ok := errors.AsType[*nomad.APIError](s.probe(ctx, &nomad.Request{Path: namespacesPath}))
 	if !ok {
 		return err
 	}
-	isFromNomad := refusal.Is(nomad.ErrInvalidToken) || strings.HasSuffix(refusal.Message, "Permission denied") // a proxy may refuse the path
+	// A proxy may refuse this path, and its refusal says nothing about the token.
+	isFromNomad := refusal.Is(nomad.ErrInvalidToken) || strings.HasSuffix(refusal.Message, "Permission denied")
 	if !isFromNomad {
 		return err
 	}
 	return fmt.Errorf("the event stream has ended, and the ACL token is no longer valid: %w", refusal)
 }
 
-// ask sends a request for the sake of its error.
-func (s *eventSource) ask(ctx context.Context, req *nomad.Request) error {
-	ctx, cancel := context.WithTimeout(ctx, questionLimit)
+// probe sends a request only to see whether it fails, and discards the response.
+func (s *eventSource) probe(ctx context.Context, req *nomad.Request) error {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, err := s.client.Do(ctx, req, nil)
 	return err

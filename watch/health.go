@@ -17,29 +17,31 @@ type HealthAgent interface {
 	Health(ctx context.Context, roles ...nomad.Role) (*nomad.Health, error)
 }
 
-// HealthEvent is a change in the health of an agent, or one of the kinds Outage and OutageOver.
+// A HealthEvent reports a change in the health of an agent, or the start or end of an outage.
 type HealthEvent struct {
 	Kind Kind
 
-	// Before and After are the health as it was reported before and as it is now. Before is zero in the first event,
-	// and both are for Outage and OutageOver.
+	// Before is the health that was last reported, and After is the current health. Before is zero
+	// in the first event. Both are zero for Outage and OutageOver.
 	Before, After nomad.Health
 
-	// Err is the error of Agent.Health for the kind Unhealthy, such as ErrNoLeader, and the error of the last poll before an
-	// Outage was reported. It is nil for the other kinds.
+	// For Unhealthy, Err is the error that Agent.Health returned, such as ErrNoLeader. For Outage,
+	// it is the error of the latest poll. It is nil for the other kinds.
 	Err error
 
-	// Since is the time of the last response before an outage, or the start of the watch if there was none. It is zero
-	// except for Outage and OutageOver.
+	// Since is the time of the last response before an outage, or the start of the watch if there
+	// was none. It is zero except for Outage and OutageOver.
 	Since time.Time
 
-	// Time is when the watch first saw the change. What happened in an outage is seen when the outage is over.
+	// Time is when the watch first saw the change. A change that happens during an outage is first
+	// seen when the outage ends.
 	Time time.Time
 }
 
 func (e HealthEvent) period() period { return period{e.Kind, e.Since, e.Time, e.Err} }
 
-// String returns how the agent is, such as "unhealthy: server: No cluster leader".
+// String describes the agent's health or the outage, such as "unhealthy: server: No cluster
+// leader".
 func (e HealthEvent) String() string {
 	switch e.Kind {
 	case Outage, OutageOver:
@@ -50,8 +52,9 @@ func (e HealthEvent) String() string {
 	return string(e.Kind)
 }
 
-// MarshalJSON encodes the event as an object with kind, time, before, after, since, duration (of an outage that is over,
-// such as "1m30s") and error. What the kind does not have is absent.
+// MarshalJSON encodes the event as a JSON object with the fields kind, time, before, after, since,
+// duration and error. duration is the length of an outage that is over, such as "1m30s". Fields
+// that do not apply to the event's kind are omitted.
 func (e HealthEvent) MarshalJSON() ([]byte, error) {
 	return show.JSON(struct {
 		header
@@ -60,13 +63,14 @@ func (e HealthEvent) MarshalJSON() ([]byte, error) {
 	}{e.period().header(), e.Before, e.After})
 }
 
-// Health reports whether an agent is healthy: at the start, whenever that changes, and after each outage. This is how to notice
-// that a region has lost its quorum, because a server without a leader is unhealthy. It takes 5 s to say so, so up to 16 s pass
-// until that is reported.
+// Health reports whether an agent is healthy: at the start, whenever that changes, and after each
+// outage. Use it to notice that a region has lost its quorum, because a server without a leader is
+// unhealthy. Such a server takes 5 s to respond, so the event can take up to 16 s to arrive.
 //
-// Without roles, Health asks for all roles of the agent. A client agent is healthy while it knows the address of a server, even if
-// all servers are dead, so ask a server about the quorum, with nomad.RoleServer. A role that the agent does not have is an
-// Outage with ErrServerOnly or ErrClientOnly. A new message alone is not reported.
+// If no roles are given, Health checks all of the agent's roles. A client agent is healthy as long
+// as it knows the address of a server, even if all servers are dead. To watch the quorum, ask a
+// server and pass nomad.RoleServer. If the agent lacks a requested role, Health reports an Outage
+// with ErrServerOnly or ErrClientOnly. A change in the agent's message alone is not reported.
 //
 // It requires no ACL token.
 func Health(
@@ -74,7 +78,8 @@ func Health(
 ) iter.Seq2[HealthEvent, error] {
 	return sequence(ctx, func(emit func(HealthEvent) bool) error {
 		var reported nomad.Health
-		var reason error // why the agent is unhealthy, in the last response
+		// reason is the error that came with the latest response, or nil if the agent was healthy.
+		var reason error
 		w := watcher[nomad.Health]{
 			same: func(a, b nomad.Health) bool { return sameHealth(a.Server, b.Server) && sameHealth(a.Client, b.Client) },
 			poll: func(ctx context.Context) (map[string]nomad.Health, error) {
@@ -109,21 +114,23 @@ func Health(
 
 func sameHealth(a, b *nomad.RoleHealth) bool { return a == b || a != nil && b != nil && a.OK == b.OK }
 
-// UntilHealthy waits until an agent is healthy in the given roles, or without roles in all that it has: a server when its
-// region has a leader, a client when it knows a server.
+// UntilHealthy waits until an agent is healthy in the given roles, or in all of its roles if none
+// are given. A server is healthy when its region has a leader, and a client when it knows a server.
 //
-// It waits while the agent is unhealthy or the error is ErrUnavailable. Any other error is returned at once, such as a refused
-// certificate. When the context ends, the error has both its reason and the error of the last attempt.
+// It waits while the agent is unhealthy or the error is ErrUnavailable. Any other error is returned
+// at once, such as a refused certificate. When the context ends, the returned error wraps both the
+// context's error and the error of the last attempt.
 //
 // It requires no ACL token.
 func UntilHealthy(ctx context.Context, agent HealthAgent, roles ...nomad.Role) error {
 	var last error
 	for {
-		_, err := limited(ctx, func(ctx context.Context) (*nomad.Health, error) { return agent.Health(ctx, roles...) })
+		_, err := pollWithTimeout(ctx, func(ctx context.Context) (*nomad.Health, error) { return agent.Health(ctx, roles...) })
 		switch {
 		case err == nil:
 			return nil
-		case ctx.Err() != nil: // this attempt was cut short, so the error before says more
+		case ctx.Err() != nil:
+			// This attempt was interrupted, so the previous attempt's error is more informative.
 			return fmt.Errorf("%w: %w", endOf(ctx), cmp.Or(last, err))
 		case !errors.Is(err, nomad.ErrUnavailable) && !errors.Is(err, nomad.ErrUnhealthy):
 			return err

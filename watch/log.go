@@ -25,8 +25,8 @@ type LogEvent struct {
 	// Entry is the log entry if the kind is Entry. It is zero otherwise.
 	Entry nomad.LogEntry
 
-	// Err is the reason why the log broke off or could not be opened, for an Outage, or why entries may be missing, for Synced. It is
-	// nil otherwise.
+	// For an Outage, Err is the reason why the log broke off or could not be opened. For Synced, it
+	// says why entries may be missing. It is nil otherwise.
 	Err error
 
 	// Since is when the gap in the log began, or when the loop started if the log has never been open. For Synced, it is the time from

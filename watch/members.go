@@ -14,35 +14,41 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// MembersAgent is the agent that Members polls. *nomad.Agent implements it. With Options.FailedFor it is also called while the body
-// of the loop runs.
+// MembersAgent is the agent that Members polls. *nomad.Agent implements it. If Options.FailedFor is
+// set, the agent is also polled while the body of your loop is running.
 type MembersAgent interface {
 	Members(ctx context.Context) (*nomad.Members, error)
 }
 
-// MemberEvent is a change in the gossip pool, or one of the kinds StillFailed, Synced, Outage and OutageOver.
+// A MemberEvent reports a change in the gossip pool. It can also have the kind StillFailed, Synced,
+// Outage or OutageOver.
 type MemberEvent struct {
 	Kind Kind
 
-	// Before and After are the member as it was reported before and as it is now. Before is zero for a member that was
-	// not in the pool, After for one that is Removed, and both for Synced, Outage and OutageOver.
+	// Before is the member as it was last reported, and After is the member as it is now. Before is
+	// zero if the member was not in the pool, and After is zero if it was Removed. Both are zero
+	// for Synced, Outage and OutageOver.
 	Before, After nomad.Member
 
-	// Changed lists the fields that differ between a Before and an After that are not zero, as nomad.DiffMembers does.
+	// Changed lists the fields that differ between Before and After, as nomad.DiffMembers names
+	// them. It is empty if either of them is zero.
 	Changed []string
 
-	// Err is the error of the last poll before an Outage was reported, and nil for the other kinds.
+	// Err is the error of the latest poll if the kind is Outage. It is nil for the other kinds.
 	Err error
 
-	// Since is the time of the last response before an outage, or the start of the watch if there was none. For StillFailed
-	// it is since when all polls have listed the server as failed. It is zero for other kinds.
+	// Since is the time of the last response before an outage, or the start of the watch if there
+	// was none. For StillFailed, it is the time from which every poll has listed the server as
+	// failed. It is zero for other kinds.
 	Since time.Time
 
-	// Time is when the watch first saw the change. What happened in an outage is seen when the outage is over.
+	// Time is when the watch first saw the change. A change that happens during an outage is first
+	// seen when the outage ends.
 	Time time.Time
 
-	// Alive and Failed are how many servers of the member's region are alive and have failed, for the kinds Failed and
-	// StillFailed. If at least as many have failed as are alive, the agent itself may have lost the network.
+	// Alive and Failed count the alive and the failed servers in the member's region. They are set
+	// for the kinds Failed and StillFailed. If at least as many servers have failed as are alive,
+	// the agent itself may be cut off from the network.
 	Alive, Failed int
 }
 
@@ -51,7 +57,7 @@ func (e MemberEvent) Name() string { return cmp.Or(e.After.Name, e.Before.Name) 
 
 func (e MemberEvent) period() period { return period{e.Kind, e.Since, e.Time, e.Err} }
 
-// String returns what happened, such as "server-2.global failed".
+// String describes the event, such as "server-2.global failed".
 func (e MemberEvent) String() string {
 	switch e.Kind {
 	case Outage, OutageOver:
@@ -66,8 +72,10 @@ func (e MemberEvent) String() string {
 	return show.Line(e.Name() + " " + string(e.Kind))
 }
 
-// MarshalJSON encodes the event as an object with kind, time, name, before, after, changed, alive, failed, since, duration
-// (of an outage that is over or of a failure, such as "1m30s") and error. What the kind does not have is absent.
+// MarshalJSON encodes the event as a JSON object with the fields kind, time, name, before, after,
+// changed, alive, failed, since, duration and error. duration is the length of an outage that is
+// over, or how long a server has been failed, such as "1m30s". Fields that do not apply to the
+// event's kind are omitted.
 func (e MemberEvent) MarshalJSON() ([]byte, error) {
 	return show.JSON(struct {
 		header
@@ -82,23 +90,26 @@ func (e MemberEvent) MarshalJSON() ([]byte, error) {
 
 // Members reports which servers join, leave, fail and recover, as an agent sees the gossip pool.
 //
-// The first response is reported at once: each member as Joined, one that has failed or left also as Failed or Left, and
-// Synced at the end. After that each event is a change that has settled: see Options.Settle. After an outage the changes
-// that were missed follow, and then Synced. To keep a copy of the pool, store After under the event's Name in a map, and
-// delete the Name on Removed. To act on a server that stays failed, set Options.FailedFor.
+// The first response is reported immediately. Each member is reported as Joined, followed by Failed
+// or Left if it has that status, and a Synced event comes last. From then on, each event is a
+// change that has settled (see Options.Settle). After an outage you get the changes that you
+// missed, and then Synced. To keep a copy of the pool, store After in a map under the event's Name,
+// and delete that entry on Removed. To act on a server that stays failed, set Options.FailedFor.
 //
-// Nomad's servers take most of a minute to notice that another one has crashed, so a short restart is not reported, and a lost
-// quorum only as late as the failures behind it. Use Health to notice that. Before Nomad 2.0 the leader marks a server as left
-// within 10 s after its failure was noticed, so a crash can be reported as Left, without Failed.
+// Nomad's servers take most of a minute to notice that another one has crashed, so a short restart
+// is not reported, and the failures that cost a region its quorum are reported late. Use Health to
+// notice a loss of quorum sooner. Before Nomad 2.0 the leader marks a server as left within 10 s
+// after its failure was noticed, so a crash can be reported as Left, without Failed.
 //
-// A server that is cut off from the others lists them as failed, one after the other. A Client with several addresses stops using
-// it before that. With a single address, ask Health whether there is a leader before you act on a failure.
+// A server that is cut off from the others lists them as failed, one after the other. A Client with
+// several addresses stops using such a server before that happens. With a single address, ask
+// Health whether there is a leader before you act on a failure.
 //
-// A server can be replaced by another machine with the same name. The event is then Recovered or Updated, and Member.ID
-// has changed. A server that has just started does not know the other members until it has joined, so they can be
-// reported as Removed and later as Joined.
+// A server can be replaced by another machine with the same name. The event is then Recovered or
+// Updated, and Member.ID has changed. A server that has just started does not know the other
+// members until it has joined, so they can be reported as Removed and later as Joined.
 //
-// It requires the ACL capability node:read. A refused token is an Outage.
+// It requires the ACL capability node:read. A refused token is reported as an Outage.
 func Members(ctx context.Context, agent MembersAgent, opts Options) iter.Seq2[MemberEvent, error] {
 	return sequence(ctx, func(emit func(MemberEvent) bool) error {
 		poll := func(ctx context.Context) (map[string]nomad.Member, error) {
@@ -112,12 +123,12 @@ func Members(ctx context.Context, agent MembersAgent, opts Options) iter.Seq2[Me
 			}
 			return seen, nil
 		}
-		failing := failures{limit: opts.FailedFor, interval: cmp.Or(opts.Interval, DefaultInterval)}
+		tracker := failureTracker{failedFor: opts.FailedFor, interval: cmp.Or(opts.Interval, DefaultInterval)}
 		if opts.FailedFor > 0 {
-			emitAlone := emit
-			emit = func(event MemberEvent) (goesOn bool) {
-				failing.pollDuring(ctx, poll, func() { goesOn = emitAlone(event) })
-				return goesOn
+			plainEmit := emit
+			emit = func(event MemberEvent) (keepGoing bool) {
+				tracker.pollDuring(ctx, poll, func() { keepGoing = plainEmit(event) })
+				return keepGoing
 			}
 		}
 		w := watcher[nomad.Member]{
@@ -126,13 +137,13 @@ func Members(ctx context.Context, agent MembersAgent, opts Options) iter.Seq2[Me
 			report: func(seen map[string]nomad.Member, changes []change[nomad.Member], synced bool) bool {
 				events := memberEvents(seen, changes)
 				slices.SortStableFunc(events, func(a, b MemberEvent) int { return nomad.CompareMembers(a.member(), b.member()) })
-				failing.learn(seen, time.Now())
+				tracker.update(seen, time.Now())
 				for _, event := range events {
 					if !emit(event) {
 						return false
 					}
 				}
-				return failing.report(emit) && (!synced || emit(MemberEvent{Kind: Synced, Time: time.Now().Round(0)}))
+				return tracker.report(emit) && (!synced || emit(MemberEvent{Kind: Synced, Time: time.Now().Round(0)}))
 			},
 			outage: func(p period) bool { return emit(MemberEvent{Kind: p.kind, Since: p.since, Time: p.time, Err: p.err}) },
 		}
@@ -140,10 +151,11 @@ func Members(ctx context.Context, agent MembersAgent, opts Options) iter.Seq2[Me
 	})
 }
 
-// memberEvents returns the events of what changed.
+// memberEvents converts settled changes into events. seen is the latest list of members.
 func memberEvents(seen map[string]nomad.Member, changes []change[nomad.Member]) (events []MemberEvent) {
 	for _, c := range changes {
-		c.after.Tags = maps.Clone(c.after.Tags) // the body of the loop may change what it got
+		// The caller may modify the event's tags, so do not share them with the watcher.
+		c.after.Tags = maps.Clone(c.after.Tags)
 		event := MemberEvent{Before: c.before, After: c.after, Time: c.since}
 		switch {
 		case c.after.Name == "":
@@ -152,10 +164,12 @@ func memberEvents(seen map[string]nomad.Member, changes []change[nomad.Member]) 
 			event.Kind = Joined
 			if kind := kindOf(nomad.StatusNone, c.after.Status); kind == Failed || kind == Left {
 				events = append(events, event)
-				event.Kind, event.Before = kind, c.after
+				event.Kind = kind
+				event.Before = c.after
 			}
 		default:
-			event.Kind, event.Changed = kindOf(c.before.Status, c.after.Status), nomad.DiffMembers(c.before, c.after)
+			event.Kind = kindOf(c.before.Status, c.after.Status)
+			event.Changed = nomad.DiffMembers(c.before, c.after)
 		}
 		if event.Kind == Failed {
 			event.Alive, event.Failed = countServers(seen, c.after.Region())
@@ -172,7 +186,7 @@ func (e MemberEvent) member() nomad.Member {
 	return e.After
 }
 
-// kindOf returns the kind of a change of a member that was there before.
+// kindOf returns the kind of event for a member whose status went from before to after.
 func kindOf(before, after nomad.MemberStatus) Kind {
 	switch {
 	case after == before:
@@ -189,31 +203,39 @@ func kindOf(before, after nomad.MemberStatus) Kind {
 	return Updated
 }
 
-// failures measures how long servers have been failed.
-type failures struct {
-	limit     time.Duration // Options.FailedFor
+// A failureTracker measures how long each server has been failed, in order to report StillFailed.
+type failureTracker struct {
+	failedFor time.Duration // the value of Options.FailedFor
 	interval  time.Duration
-	pool      map[string]nomad.Member // the last response
-	responded time.Time               // when it arrived
-	servers   map[string]failure      // the failed servers, by name
+	pool      map[string]nomad.Member // the members in the latest response
+	responded time.Time               // when the latest response arrived
+	servers   map[string]failure      // the failed servers, keyed by name
 }
 
 type failure struct {
-	since    time.Time     // when the first response listed the server as failed; all later ones do too
-	reported time.Duration // how many times the limit had passed at the last StillFailed
+	// since is the time from which every response has listed the server as failed.
+	since time.Time
+
+	// reportedPeriods is how many whole FailedFor periods had passed at the last StillFailed event.
+	// It is a count, despite its type.
+	reportedPeriods time.Duration
 }
 
-// learn takes a response. Between two responses, a server may have recovered and failed again. Within a minute it cannot, because
-// the others take most of that to notice a crash. After a longer gap all failures count from the beginning.
-func (f *failures) learn(seen map[string]nomad.Member, now time.Time) {
-	if f.limit <= 0 {
+// update records which servers a response lists as failed. If the response is more than a minute
+// overdue, the time of every failure starts over, because a server could have recovered and failed
+// again unnoticed. That cannot happen in a shorter gap, since the other servers take most of a
+// minute to notice a crash.
+func (f *failureTracker) update(seen map[string]nomad.Member, now time.Time) {
+	if f.failedFor <= 0 {
 		return
 	}
 	known := f.servers
 	if elapsed(f.responded, now) > f.interval+time.Minute {
 		known = nil
 	}
-	f.pool, f.responded, f.servers = seen, now, map[string]failure{}
+	f.pool = seen
+	f.responded = now
+	f.servers = map[string]failure{}
 	for name, m := range seen {
 		if m.Status != nomad.StatusFailed {
 			continue
@@ -226,14 +248,15 @@ func (f *failures) learn(seen map[string]nomad.Member, now time.Time) {
 	}
 }
 
-// pollDuring continues to poll while the body of the loop runs, which may take minutes.
-func (f *failures) pollDuring(ctx context.Context, poll func(context.Context) (map[string]nomad.Member, error), body func()) {
+// pollDuring calls body, and keeps polling in the background until it returns. body runs the
+// caller's loop body, which may take minutes.
+func (f *failureTracker) pollDuring(ctx context.Context, poll func(context.Context) (map[string]nomad.Member, error), body func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var polls sync.WaitGroup
 	polls.Go(func() {
 		for pause(ctx, f.interval); ctx.Err() == nil; pause(ctx, f.interval) {
-			if seen, err := limited(ctx, poll); err == nil {
-				f.learn(seen, time.Now())
+			if seen, err := pollWithTimeout(ctx, poll); err == nil {
+				f.update(seen, time.Now())
 			}
 		}
 	})
@@ -242,19 +265,21 @@ func (f *failures) pollDuring(ctx context.Context, poll func(context.Context) (m
 	body()
 }
 
-// report emits an event for each server that has been failed for the limit, and again each time that the limit has passed. It
-// returns whether to continue. It uses the monotonic clock, because the wall clock can be set ahead.
-func (f *failures) report(emit func(MemberEvent) bool) bool {
+// report emits StillFailed for each server that has been failed for another whole FailedFor period,
+// and reports whether to continue. It uses only the monotonic clock, because the wall clock can be
+// set forward.
+func (f *failureTracker) report(emit func(MemberEvent) bool) bool {
 	for _, name := range slices.Sorted(maps.Keys(f.servers)) {
-		server, ok := f.servers[name] // It may have recovered while the program handled the previous event.
+		// The server may have recovered while the caller was handling the previous event.
+		server, ok := f.servers[name]
 		if !ok {
 			continue
 		}
-		passed := f.responded.Sub(server.since) / f.limit
-		if passed == server.reported {
+		periods := f.responded.Sub(server.since) / f.failedFor
+		if periods == server.reportedPeriods {
 			continue
 		}
-		server.reported = passed
+		server.reportedPeriods = periods
 		f.servers[name] = server
 		if !emit(f.stillFailed(name)) {
 			return false
@@ -263,7 +288,7 @@ func (f *failures) report(emit func(MemberEvent) bool) bool {
 	return true
 }
 
-func (f *failures) stillFailed(name string) MemberEvent {
+func (f *failureTracker) stillFailed(name string) MemberEvent {
 	m := f.pool[name]
 	p := periodUntil(f.responded, StillFailed, f.servers[name].since, nil)
 	event := MemberEvent{Kind: p.kind, Before: m, After: m, Since: p.since, Time: p.time}
@@ -272,7 +297,7 @@ func (f *failures) stillFailed(name string) MemberEvent {
 	return event
 }
 
-// countServers returns how many servers of a region are alive and have failed.
+// countServers returns the number of alive servers and the number of failed servers in a region.
 func countServers(pool map[string]nomad.Member, region string) (alive, failed int) {
 	for _, m := range pool {
 		switch {

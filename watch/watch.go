@@ -1,4 +1,5 @@
-// Package watch follows a Nomad agent: the members of its gossip pool, its health, its log and its cluster's event stream.
+// Package watch follows a Nomad agent: the members of its gossip pool, its health, its log and its
+// cluster's event stream.
 //
 //	for event, err := range watch.Members(ctx, client.Agent, watch.Options{}) {
 //		if err != nil {
@@ -9,29 +10,35 @@
 //
 // Each function answers a different question:
 //
-//   - [Health] reports whether a region is able to work. It notices within seconds that a server has no leader, either because quorum
-//     is lost or because the server is cut off from the others.
-//   - [Members] reports which servers join, leave, fail and recover. Nomad takes most of a minute to notice a crash. There is no event
-//     for a loss of quorum.
-//   - [Log] follows an agent's log across restarts. [LogSince] also returns earlier entries, and entries written during an outage.
-//   - [Events] reports changes to jobs, allocations, nodes and other objects, and tells you when it may have missed some.
+//   - [Health] reports whether a region is able to work. It notices within seconds that a server
+//     has no leader, either because quorum is lost or because the server is cut off from the
+//     others.
+//   - [Members] reports which servers join, leave, fail and recover. Nomad takes most of a minute
+//     to notice a crash. There is no event for a loss of quorum.
+//   - [Log] follows an agent's log across restarts. [LogSince] also returns earlier entries, and
+//     entries written during an outage.
+//   - [Events] reports changes to jobs, allocations, nodes and other objects, and tells you when it
+//     may have missed some.
 //   - [UntilHealthy] waits for an agent that has just been started.
 //
-// A program that acts on the cluster needs both Health and Members: see the Guard example of Health. To track the current state of a
-// single list or object, a blocking query is simpler than Events: see the BlockingQuery example.
+// A program that acts on the cluster needs both Health and Members: see the Guard example of
+// Health. To track the current state of a single list or object, a blocking query is simpler than
+// Events: see the BlockingQuery example.
 //
 // # Outages
 //
-// Failed polls do not end a loop. They are reported as a single [Outage] event, followed by [OutageOver] when the agent responds again.
-// If the Err of an Outage does not match ErrUnavailable, waiting rarely helps, because the address, the token or a certificate is
-// wrong. With several addresses (nomad.WithAddresses), there is no outage as long as one of the agents works, except briefly while a
-// stream fails over to another agent.
+// Failed polls do not end a loop. They are reported as a single [Outage] event, followed by
+// [OutageOver] when the agent responds again. If the Err of an Outage does not match
+// ErrUnavailable, waiting rarely helps, because the address, the token or a certificate is wrong.
+// With several addresses (nomad.WithAddresses), there is no outage as long as one of the agents
+// works, except briefly while a stream fails over to another agent.
 //
-// A loop ends with the context's error, with ErrClosed if the Client was closed, or with ErrInvalidArgument if an argument is invalid.
-// Closing the Client does not end a log or an event stream that is already open, so cancel the context instead.
+// A loop ends with the context's error, with ErrClosed if the Client was closed, or with
+// ErrInvalidArgument if an argument is invalid. Closing the Client does not end a log or an event
+// stream that is already open, so cancel the context instead.
 //
-// Members and Health report the state at the last poll. A change that is reverted while the body of your loop is running is not
-// reported.
+// Members and Health report the state at the last poll. A change that is reverted while the body of
+// your loop is running is not reported.
 package watch
 
 import (
@@ -48,7 +55,7 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// The defaults for Options.
+// These are the default values for Options.
 const (
 	DefaultInterval = 5 * time.Second
 	DefaultSettle   = 2 * time.Second
@@ -56,21 +63,23 @@ const (
 
 // Options configure how Members and Health poll. The zero value suits most programs.
 type Options struct {
-	// Interval is the time between polls, at least 1 ms. It has 10% jitter, so that many programs do not poll at the same moment. 0
-	// means DefaultInterval. A poll times out after 15 s.
+	// Interval is the time between polls, at least 1 ms. It has 10% jitter, so that many programs
+	// do not poll at the same moment. 0 means DefaultInterval. A poll times out after 15 s.
 	Interval time.Duration
 
-	// Settle is how long all polls must agree on a change before it is reported, and how long they must fail before an Outage is
-	// reported. During that time, the watch polls at least every quarter of Settle. 0 means DefaultSettle. With a negative value,
-	// changes and outages are reported as soon as they are seen.
+	// Settle is how long all polls must agree on a change before it is reported, and how long they
+	// must fail before an Outage is reported. During that time, the watch polls at least every
+	// quarter of Settle. 0 means DefaultSettle. With a negative value, changes and outages are
+	// reported as soon as they are seen.
 	//
-	// Settle is needed because servers learn of a change one after another, and each poll may reach a different server. For a grace
-	// period before your program acts on a failure, use FailedFor.
+	// Settle is needed because servers learn of a change one after another, and each poll may reach
+	// a different server. For a grace period before your program acts on a failure, use FailedFor.
 	Settle time.Duration
 
-	// FailedFor makes Members report StillFailed once every poll has listed a server as failed for this long, and again after each
-	// further period of this length. To measure that, polling continues while the body of your loop is running. The period starts over
-	// if no poll has succeeded for more than a minute. 0 disables StillFailed.
+	// FailedFor makes Members report StillFailed once every poll has listed a server as failed for
+	// this long, and again after each further period of this length. To measure that, polling
+	// continues while the body of your loop is running. The period starts over if no poll has
+	// succeeded for longer than Interval plus one minute. 0 disables StillFailed.
 	FailedFor time.Duration
 }
 
@@ -110,27 +119,29 @@ const (
 	OutageOver Kind = "outage_over" // polls or streams work again
 )
 
-// period is an outage, or how long a server has been failed.
+// A period is the time span of an outage, or the time for which a server has been failed.
 type period struct {
 	kind        Kind
 	since, time time.Time
 	err         error
 }
 
-// periodUntil returns a period that has lasted until now. Its times have no monotonic clock, as programs store and compare them.
+// periodUntil returns the period from since to now. It strips the monotonic clock readings from the
+// times, because callers store and compare them.
 func periodUntil(now time.Time, kind Kind, since time.Time, err error) period {
 	return period{kind, now.Add(-elapsed(since, now)).Round(0), now.Round(0), err}
 }
 
-// elapsed returns the time between two calls of time.Now. The wall clock can be set back, and the monotonic clock stands
-// still while the machine sleeps.
+// elapsed returns the time between two results of time.Now. It takes the larger of the monotonic
+// and the wall-clock difference, because the wall clock can be set back, and the monotonic clock
+// stops while the machine sleeps.
 func elapsed(from, to time.Time) time.Duration {
 	return max(to.Sub(from), to.Round(0).Sub(from.Round(0)))
 }
 
 func (p period) duration() string { return show.Duration(p.time.Sub(p.since)) }
 
-// describe returns the text of an Outage or OutageOver, on one line.
+// describe returns a one-line description of an Outage or OutageOver event.
 func (p period) describe() string {
 	if p.kind == OutageOver {
 		return "outage over after " + p.duration()
@@ -138,12 +149,12 @@ func (p period) describe() string {
 	return fmt.Sprintf("outage: %s (since %s)", show.Error(p.err), p.since.Format(time.RFC3339))
 }
 
-// header has the fields with which the JSON of all events begins.
+// A header holds the fields that come first in the JSON encoding of every event.
 type header struct {
 	Kind     Kind      `json:"kind"`
 	Time     time.Time `json:"time,omitzero"`
 	Since    time.Time `json:"since,omitzero"`
-	Duration string    `json:"duration,omitempty"` // of OutageOver and StillFailed
+	Duration string    `json:"duration,omitempty"` // set only for OutageOver and StillFailed
 	Error    string    `json:"error,omitempty"`
 }
 
@@ -155,32 +166,38 @@ func (p period) header() header {
 	return h
 }
 
-// watcher polls values that have names, and reports the changes and outages that have settled. The zero V stands for a value that
-// is missing.
+// A watcher polls a set of named values, and reports changes and outages once they have settled.
+// The zero V represents a missing value.
 type watcher[V any] struct {
-	poll   func(context.Context) (map[string]V, error)
-	same   func(a, b V) bool
-	report func(seen map[string]V, changes []change[V], synced bool) bool // returns whether to continue
-	outage func(period) bool                                              // returns whether to continue
+	poll func(context.Context) (map[string]V, error)
+	same func(a, b V) bool
+
+	// report is called after each successful poll with the changes that have settled. synced is
+	// true if the watch has just caught up, at the start or after an outage. It returns whether to
+	// continue.
+	report func(seen map[string]V, changes []change[V], synced bool) bool
+
+	// outage is called when an outage starts or ends. It returns whether to continue.
+	outage func(period) bool
 
 	settle  time.Duration
-	known   map[string]V         // the state that was reported; nil before the first response
+	known   map[string]V         // the values as last reported, or nil before the first response
 	pending map[string]change[V] // the changes that have not settled yet
-	synced  bool                 // everything has been reported since the start or the last outage
+	synced  bool                 // whether the watch has caught up since the start or the last outage
 
-	responded    time.Time // when the last response arrived; before the first one, the start of the watch
-	failingSince time.Time // when the first failed poll after that response began; zero if none has failed
-	inOutage     bool      // an Outage has been reported, and is not over
+	responded    time.Time // when the last response arrived, or else when the watch started
+	failingSince time.Time // when polls started to fail, or zero if the last poll succeeded
+	inOutage     bool      // whether an Outage has been reported and is not over yet
 }
 
-// change is a value that differs from the one that was reported.
+// A change records that a value differs from the one that was last reported.
 type change[V any] struct {
 	before, after V
-	since         time.Time // when the first poll saw after; all later ones agree
+	since         time.Time // the time from which every poll has returned the new value
 }
 
-// run polls until the context ends or until an error occurs that waiting cannot cure, and returns that error. It returns nil if the
-// program has left the loop.
+// run polls until the context ends or an error occurs that a retry cannot fix, and returns that
+// error. It returns nil if the caller has stopped iterating.
 func (w *watcher[V]) run(ctx context.Context, function string, opts Options) error {
 	if opts.Interval != 0 && opts.Interval < time.Millisecond {
 		return fmt.Errorf("%w: watch.%s: Interval %v: want 1ms or more, or 0 for %v", nomad.ErrInvalidArgument, function,
@@ -191,20 +208,20 @@ func (w *watcher[V]) run(ctx context.Context, function string, opts Options) err
 	w.responded = time.Now()
 	for ctx.Err() == nil {
 		began := time.Now()
-		seen, err := limited(ctx, w.poll)
+		seen, err := pollWithTimeout(ctx, w.poll)
 		if ctx.Err() != nil {
 			break
 		}
 		if isFinal(err) {
 			return err
 		}
-		var goesOn bool
+		var keepGoing bool
 		if err != nil {
-			goesOn = w.failed(began, err)
+			keepGoing = w.handleFailure(began, err)
 		} else {
-			goesOn = w.succeeded(seen)
+			keepGoing = w.handleResponse(seen)
 		}
-		if !goesOn {
+		if !keepGoing {
 			break
 		}
 		wait := interval
@@ -216,9 +233,10 @@ func (w *watcher[V]) run(ctx context.Context, function string, opts Options) err
 	return endOf(ctx)
 }
 
-// failed handles a failed poll. It returns whether to continue. An outage must last as long as any other change, except at the
-// start: there the program learns at once that its token or its address is wrong.
-func (w *watcher[V]) failed(began time.Time, err error) bool {
+// handleFailure handles a failed poll, and reports whether to continue. Like any other change, an
+// outage is reported only after it has settled. The exception is a failure before the first
+// response, which is reported immediately, so that the caller learns of a wrong token or address.
+func (w *watcher[V]) handleFailure(began time.Time, err error) bool {
 	if w.failingSince.IsZero() {
 		w.failingSince = began
 	}
@@ -226,26 +244,33 @@ func (w *watcher[V]) failed(began time.Time, err error) bool {
 	if w.inOutage || !isStart && time.Since(w.failingSince) < w.settle {
 		return true
 	}
-	w.inOutage, w.synced, w.pending = true, false, nil
+	w.inOutage = true
+	w.synced = false
+	w.pending = nil
 	return w.outage(periodUntil(w.failingSince, Outage, w.responded, err))
 }
 
-// succeeded handles a response, and reports the changes that have settled. It returns whether to continue.
-func (w *watcher[V]) succeeded(seen map[string]V) bool {
+// handleResponse handles a successful poll and reports the changes that have settled. It returns
+// whether to continue.
+func (w *watcher[V]) handleResponse(seen map[string]V) bool {
 	now := time.Now()
 	if w.inOutage && !w.outage(periodUntil(now, OutageOver, w.responded, nil)) {
 		return false
 	}
-	w.responded, w.failingSince, w.inOutage = now, time.Time{}, false
-	changes := w.learn(seen, now)
-	isNew := !w.synced && len(w.pending) == 0
-	w.synced = w.synced || isNew
-	return w.report(seen, changes, isNew)
+	w.responded = now
+	w.failingSince = time.Time{}
+	w.inOutage = false
+	changes := w.update(seen, now)
+	justSynced := !w.synced && len(w.pending) == 0
+	w.synced = w.synced || justSynced
+	return w.report(seen, changes, justSynced)
 }
 
-// learn takes a response and returns the changes that have settled. The first response is reported at once.
-func (w *watcher[V]) learn(seen map[string]V, now time.Time) (settled []change[V]) {
-	first, pending := w.known == nil, map[string]change[V]{}
+// update compares a response with the known values, and returns the changes that have settled. The
+// values in the first response count as settled immediately.
+func (w *watcher[V]) update(seen map[string]V, now time.Time) (settled []change[V]) {
+	first := w.known == nil
+	pending := map[string]change[V]{}
 	if first {
 		w.known = make(map[string]V, len(seen))
 	}
@@ -286,25 +311,26 @@ func has[V any](m map[string]V, name string) bool {
 	return ok
 }
 
-// sequence makes a sequence of the events that run emits; the error of run comes last. emit returns whether to continue.
+// sequence returns an iterator over the events that run emits, followed by the error that run
+// returns, if any. emit reports whether run should continue.
 func sequence[E any](ctx context.Context, run func(emit func(E) bool) error) iter.Seq2[E, error] {
 	return func(yield func(E, error) bool) {
-		left := false
+		stopped := false
 		err := run(func(event E) bool {
 			if ctx.Err() != nil {
 				return false
 			}
-			left = !yield(event, nil)
-			return !left
+			stopped = !yield(event, nil)
+			return !stopped
 		})
-		if err != nil && !left {
+		if err != nil && !stopped {
 			var none E
 			yield(none, err)
 		}
 	}
 }
 
-// endOf returns the error of a context and its cause; nil if it has not ended.
+// endOf returns the context's error together with its cause, or nil if the context has not ended.
 func endOf(ctx context.Context) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); err != nil && cause != err {
@@ -313,21 +339,23 @@ func endOf(ctx context.Context) error {
 	return err
 }
 
-// isFinal reports whether waiting cannot cure an error: the Client is closed, or it refused an argument itself.
+// isFinal reports whether err ends a watch because no retry can fix it: the Client is closed, or it
+// rejected an argument without asking the agent.
 func isFinal(err error) bool {
 	return errors.Is(err, nomad.ErrClosed) || errors.Is(err, nomad.ErrInvalidArgument) && !errors.As(err, new(*nomad.APIError))
 }
 
-// limited makes a poll, and ends it if the agent hangs: the next one may reach another agent. A server without a leader takes
-// 5 s to respond.
-func limited[R any](ctx context.Context, poll func(context.Context) (R, error)) (R, error) {
-	const limit = 15 * time.Second
-	ctx, cancel := context.WithTimeoutCause(nomad.FailFast(ctx), limit, fmt.Errorf("%w: no response within %v", nomad.ErrUnavailable, limit))
+// pollWithTimeout calls poll with a FailFast context and a timeout, so that a hanging agent does
+// not delay the next poll, which may reach another agent. The timeout allows for the 5 s that a
+// server without a leader takes to respond.
+func pollWithTimeout[R any](ctx context.Context, poll func(context.Context) (R, error)) (R, error) {
+	const timeout = 15 * time.Second
+	ctx, cancel := context.WithTimeoutCause(nomad.FailFast(ctx), timeout, fmt.Errorf("%w: no response within %v", nomad.ErrUnavailable, timeout))
 	defer cancel()
 	return poll(ctx)
 }
 
-// pause waits for a duration, varied by a tenth, or until the context ends.
+// pause waits for d, with 10% jitter, or until the context ends.
 func pause(ctx context.Context, d time.Duration) {
 	d = time.Duration(min((.9+rand.Float64()/5)*float64(d), math.MaxInt64/2))
 	timer := time.NewTimer(d)

@@ -20,8 +20,8 @@ func TestOfMany(t *testing.T) {
 		pool[name] = nomad.Member{Name: name, Status: nomad.StatusAlive, Tags: map[string]string{"region": "global", "id": name}}
 	}
 	w := watcher[nomad.Member]{same: func(a, b nomad.Member) bool { return len(nomad.DiffMembers(a, b)) == 0 }, settle: time.Second}
-	assert.Len(t, w.learn(pool, time.Now()), len(pool))
-	assert.Less(t, testing.AllocsPerRun(5, func() { w.learn(pool, time.Now()) }), 10.)
+	assert.Len(t, w.update(pool, time.Now()), len(pool))
+	assert.Less(t, testing.AllocsPerRun(5, func() { w.update(pool, time.Now()) }), 10.)
 }
 
 // TestClocks has an outage of ten seconds. Meanwhile the clock is set back or ahead, which looks as if the machine had slept.
