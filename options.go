@@ -505,7 +505,9 @@ func WithMaxConns(n int) Option {
 // Logs, profiles and responses through [Client.HTTPClient] have no limit.
 //
 // A typed method uses at most ten times the limit in memory. If a response has too many values to
-// stay within that bound, the error is [ErrInvalidResponse].
+// stay within that bound, the error is [ErrInvalidResponse]. [Client.Do] decodes into your types and
+// has no such bound: hostile JSON can take 400 times its size. If you do not trust the agent, lower
+// the limit or decode into a *[]byte.
 func WithMaxResponseSize(bytes int64) Option {
 	return func(s *settings) error {
 		if bytes < 1 {
@@ -533,8 +535,8 @@ func WithCompression(enabled bool) Option {
 //
 // A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it
 // dispatches a job with an idempotency_token. With [WithAddresses], a request counts as failed only
-// after the other agents have failed too. After 100 failed retries, the Client allows only one
-// retry per second.
+// after the other agents have failed too. After 100 failed retries with the same token, region and
+// kind of resource, the Client allows only one such retry per second.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {

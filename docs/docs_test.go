@@ -54,7 +54,7 @@ func newChecker(t *testing.T) *checker {
 
 // documents returns the paths of all documents.
 func documents(t *testing.T) []string {
-	files := []string{"../bench/README.md", "../examples/README.md"}
+	files := []string{"../bench/README.md", "../examples/README.md", designNote}
 	for _, pattern := range []string{"../*.md", "*.md"} {
 		found, err := filepath.Glob(pattern)
 		require.NoError(t, err)
@@ -108,42 +108,55 @@ func TestSnippetsCompile(t *testing.T) {
 	}
 }
 
-// numbers are what limits.md says, with the constant whose value stands at %s.
-var numbers = []struct{ text, dir, constant string }{
-	{"a call with its retries | %s |", "..", "DefaultTimeout"},
-	{"agents send a heartbeat each second | %s |", "..", "stallLimit"},
-	{"agents send a heartbeat every 30 s | %s |", "../internal/transport", "eventLimit"},
-	{"a new connection, with its TLS handshake | %s |", "../internal/agentconn", "dialTimeout"},
-	{"requests that have run for more than %s,", "../internal/agentconn", "slowRequest"},
-	{"slow requests and streams](#connections) | %s |", "..", "DefaultMaxConns"},
-	{"a response of `Members` or `Do` | %s |", "..", "DefaultMaxResponseSize"},
-	{"any other response | %s |", "../internal/transport", "SmallResponse"},
-	{"the message in an error | %s |", "../internal/transport", "maxMessage"},
-	{"longer ones are split | %s |", "..", "maxLine"},
-	{"`LogStream.Entries` | %s |", "..", "maxEntry"},
-	{"retries of a request | %s |", "..", "DefaultRetries"},
-	{"`/v1/status/peers`: every %s", "../internal/transport", "probeInterval"},
-	{"the first %s of a response", "../internal/transport", "largeResponse"},
-	{"| sees no leader | %s |", "../internal/transport", "electionGrace"},
-	{"After %s failed retries", "../internal/transport", "budgetSize"},
-	{"An agent accepts %s connections", "../nomadtest", "DefaultMaxConns"},
-	{"makes up to %s connections", "../internal/agentconn", "baseConns"},
-	{"if the agent takes over %s to respond", "../internal/agentconn", "farLatency"},
-	{"closes all but one connection after 1 to %s", "../internal/agentconn", "maxAge"},
-	{"until it has been idle for %s", "../internal/agentconn", "maxIdle"},
-	{"requests wait for a connection: up to %s", "../internal/agentconn", "maxWait"},
+// designNote is the page for maintainers that explains the mechanisms behind limits.md.
+const designNote = "../internal/transport/README.md"
+
+// numbers lists, for each page, what it says about a constant whose value stands at %s.
+var numbers = map[string][]struct{ text, dir, constant string }{
+	"limits.md": {
+		{"a call with its retries | %s |", "..", "DefaultTimeout"},
+		{"silence in a log or profile | %s |", "..", "stallLimit"},
+		{"silence in an event stream | %s,", "../internal/transport", "eventLimit"},
+		{"a new connection, with its TLS handshake | %s |", "../internal/agentconn", "dialTimeout"},
+		{"slow requests and streams | %s |", "..", "DefaultMaxConns"},
+		{"An agent accepts %s connections", "../nomadtest", "DefaultMaxConns"},
+		{"[connection limit](#connections) | %s |", "../internal/agentconn", "maxWait"},
+		{"a response of `Members` or `Do` | %s |", "..", "DefaultMaxResponseSize"},
+		{"any other response | %s |", "../internal/transport", "SmallResponse"},
+		{"longer ones are split | %s |", "..", "maxLine"},
+		{"`LogStream.Entries` | %s |", "..", "maxEntry"},
+		{"retries of a request | %s |", "..", "DefaultRetries"},
+		{"`/v1/status/peers`: every %s", "../internal/transport", "probeInterval"},
+		{"| sees no leader | %s |", "../internal/transport", "electionGrace"},
+		{"After %s failed retries", "../internal/transport", "budgetSize"},
+	},
+	designNote: {
+		{"has been responding for %s,", "../internal/transport", "headStart"},
+		{"holds %s failed retries", "../internal/transport", "budgetSize"},
+		{"the first %s of a response", "../internal/transport", "largeResponse"},
+		{"requests that have run for more than %s,", "../internal/agentconn", "slowRequest"},
+		{"makes up to %s connections", "../internal/agentconn", "baseConns"},
+		{"if the agent takes over %s to respond", "../internal/agentconn", "highLatency"},
+		{"takes new requests for at most %s,", "../internal/agentconn", "maxAge"},
+		{"until it has been idle for %s", "../internal/agentconn", "maxIdle"},
+	},
+	"errors.md": {
+		{"Its message is cut to %s.", "../internal/transport", "maxMessage"},
+	},
 }
 
 func TestLimitsAreThoseOfTheCode(t *testing.T) {
-	content, err := os.ReadFile("limits.md")
-	require.NoError(t, err)
-	text := strings.Join(strings.Fields(string(content)), " ")
 	c := newChecker(t)
-	for _, n := range numbers {
-		constants, err := c.constants(n.dir)
+	for page, stated := range numbers {
+		content, err := os.ReadFile(page)
 		require.NoError(t, err)
-		require.NotNil(t, constants[n.constant], n.constant)
-		assert.Contains(t, text, fmt.Sprintf(n.text, shown(constants[n.constant])), n.constant)
+		text := strings.Join(strings.Fields(string(content)), " ")
+		for _, n := range stated {
+			constants, err := c.constants(n.dir)
+			require.NoError(t, err)
+			require.NotNil(t, constants[n.constant], n.constant)
+			assert.Contains(t, text, fmt.Sprintf(n.text, shown(constants[n.constant])), n.constant)
+		}
 	}
 }
 

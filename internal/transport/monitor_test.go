@@ -475,3 +475,33 @@ func TestIsProbe(t *testing.T) {
 		}, isProbe)
 	})
 }
+
+// TestLightUse counts what a call every 15 s costs in an hour. bench/README.md states the result.
+func TestLightUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var probes atomic.Int32
+		cluster, client := three(t, nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return testkit.RoundTripper(func(req *http.Request) (*http.Response, error) {
+				if nomad.IsProbe(req) {
+					probes.Add(1)
+				}
+				return next.RoundTrip(req)
+			})
+		}))
+		connections := map[string]bool{}
+		cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
+			connections[r.RemoteAddr] = true
+			respond(w, r)
+		}, nomadtest.On("members"))
+
+		const calls = 240
+		for range calls {
+			_, err := client.Agent.Members(t.Context())
+			require.NoError(t, err)
+			time.Sleep(15 * time.Second)
+		}
+		t.Logf("%d calls used %d connections and %d probes", calls, len(connections), probes.Load())
+		assert.Len(t, connections, calls)
+		assert.EqualValues(t, 2*calls, probes.Load())
+	})
+}

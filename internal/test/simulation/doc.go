@@ -12,5 +12,6 @@
 // and the order of goroutines that wake at the same instant come from Go's runtime, which cannot be
 // seeded. A failure that depends on them appears in only some runs, so repeat a seed with -count.
 // The promises about writes, answers and deadlines fail the test the first time they are broken. The
-// others fail it if the seed breaks them three times in a row, and are otherwise only logged and counted.
+// others fail it if the seed breaks them three times in a row, and are otherwise only logged and
+// counted. Such a break is a race and not noise, so look for its cause.
 package simulation

@@ -9,7 +9,8 @@ import (
 )
 
 // knownLimit returns the name of the limit that excuses a broken promise, or "" if none does. Each of
-// these limits has its sentence in docs/limits.md. The scorecard counts them, and they fail no test.
+// these limits has its sentence in docs/limits.md or internal/transport/README.md. The scorecard
+// counts them, and they fail no test.
 func (w *world) knownLimit(promise string, c *call) string {
 	mayBeHeld := w.hasAny(c.began, c.ended, freeze, unplug, partition, blackout)
 	isWrongNotFound := errors.Is(c.err, nomad.ErrNotFound) && (promise == "no wrong answer" || promise == "succeeds if it can")
