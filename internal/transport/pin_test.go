@@ -132,14 +132,9 @@ func (a agentTest) hasReached(agent *nomadtest.Agent) bool {
 
 func TestFailureDoesNotMoveAgentCall(t *testing.T) {
 	for name, fail := range map[string]func(*nomadtest.Agent){
-		"down":  (*nomadtest.Agent).Stop,
-		"hangs": func(agent *nomadtest.Agent) { agent.Inject(nomadtest.Stall()) },
-		"no route": func(agent *nomadtest.Agent) {
-			agent.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
-				w.Header().Set("Vary", "Origin") // This keeps nomadtest from adding its mark.
-				http.NotFound(w, r)
-			})
-		},
+		"down":     (*nomadtest.Agent).Stop,
+		"hangs":    func(agent *nomadtest.Agent) { agent.Inject(nomadtest.Stall()) },
+		"no route": func(agent *nomadtest.Agent) { agent.Inject(unmarked404("404 page not found")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachAgentCall(t, func(t *testing.T, a agentTest) {
@@ -212,6 +207,7 @@ func TestAgentCallStaysInTheRegion(t *testing.T) {
 		other := a
 		other.Cluster = nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1))
 		stranger := other.withRole(1)
+		stranger.Inject(nomadtest.Delay(300 * time.Millisecond))
 		err := a.send(clientOf(a.withoutRole(), stranger, a.withRole(1)))
 		assert.ErrorContains(t, err, "belongs to another region or cluster")
 		assert.False(t, a.hasReached(stranger))
@@ -254,15 +250,25 @@ func TestUpdateServersOfStrandedAgent(t *testing.T) {
 	}
 }
 
-// An old agent says 404 without Nomad's mark. That is an answer, whichever agent is in use.
+// An old agent says 404 without Nomad's mark. That is an answer, whichever agent is in use, and even
+// if the agent fails the probe that shows it to be Nomad.
 func TestReloadOfOldAgentAfterFailover(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Version("1.9.7"))
-		first := cluster.Agent("server-1")
-		client := clientOf(first, cluster.Agent("server-2"))
-		first.Stop()
-		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
-		first.Start()
-		assert.ErrorIs(t, client.Agent.Reload(t.Context()), nomad.ErrUnsupported)
-	})
+	for _, failsProbe := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster, client := three(t)
+			require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+			first := cluster.Agent("server-1")
+			first.Stop()
+			require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+			first.Start()
+			first.Inject(unmarked404(""), nomadtest.On("reload"))
+			if failsProbe {
+				first.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+					w.Header().Set("Vary", "Accept-Encoding")
+					http.Error(w, "no servers", http.StatusInternalServerError)
+				})
+			}
+			assert.ErrorIs(t, client.Agent.Reload(t.Context()), nomad.ErrUnsupported)
+		})
+	}
 }

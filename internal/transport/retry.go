@@ -111,7 +111,7 @@ func (s *retrier) try(ctx context.Context, to *agent) result {
 	if r.isForAgent && r.mayHaveActed && s.monitor.hasChoice {
 		r.pinned = to
 	}
-	if r.blocking > 0 && last.took > 2*leaderWait && wasCutOff(last) {
+	if last.took > 2*leaderWait && wasCutOff(last) {
 		r.shortenWait(last.took / 3) // A proxy may end every request that is idle for so long.
 	}
 	return last
@@ -119,7 +119,7 @@ func (s *retrier) try(ctx context.Context, to *agent) result {
 
 // report tells the monitor what a request has met at an agent since it began to wait for it.
 func (s *retrier) report(ctx context.Context, last result, began time.Time) {
-	if last.err != nil && ctx.Err() != nil {
+	if ctx.Err() != nil {
 		s.monitor.reportTimeout(s.request, last.agent, began)
 	}
 	switch {
