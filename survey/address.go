@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 )
 
 // defaultPort is the port at which a Nomad agent serves HTTP unless it is configured otherwise.
@@ -39,16 +40,7 @@ func addressFunc(scheme string, port uint16) func(nomad.Member) string {
 //
 // The copy has the Client's token and all of its other settings except for the region, so that the agent does not forward requests.
 func Direct(client *nomad.Client, address string, role nomad.Role, region string) (*nomad.Client, error) {
-	return client.With(nomad.WithAddress(address), nomad.WithRegion(""), nomad.WithServerName(certificateName(role, region)))
-}
-
-// certificateName returns the name that Nomad's own certificates have for a role in a region, or an
-// empty string if the region is unknown.
-func certificateName(role nomad.Role, region string) string {
-	if region == "" {
-		return ""
-	}
-	return string(role) + "." + region + ".nomad"
+	return client.With(nomad.WithAddress(address), nomad.WithRegion(""), nomad.WithServerName(reach.CertificateName(role, region)))
 }
 
 // guessAddresses returns the HTTP addresses at which a server may listen, in the order in which to

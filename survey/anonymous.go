@@ -4,41 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"strings"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 )
-
-// newAnonymousClient returns a Client that shares the connections and TLS settings of client, but
-// sends none of its token, password or headers. serverName is the name to expect in one of Nomad's
-// own certificates. The caller must close the result.
-func newAnonymousClient(client *nomad.Client, serverName string, opts ...nomad.Option) (*nomad.Client, error) {
-	if strings.HasPrefix(client.Address(), "unix:") {
-		return nil, explainedError{"a client with a unix socket cannot reach other agents", nomad.ErrInvalidArgument}
-	}
-	// HTTPClient adds credentials only to requests for the Client's own address. This copy has an
-	// address that cannot exist, so its HTTPClient adds them to no request.
-	unrelated, err := client.With(nomad.WithAddress("http://nomad.invalid"), nomad.WithToken(""), nomad.WithServerName(serverName))
-	if err != nil {
-		return nil, err
-	}
-	return nomad.NewClient(append(opts, nomad.WithHTTPClient(unrelated.HTTPClient()))...)
-}
 
 // anonymousClient returns a client without credentials for a server of a region at an address.
 func (c *collector) anonymousClient(address, region string) (*nomad.Client, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.anonymous[region] == nil {
-		// The Client would otherwise warn that these requests go to an unknown host without the token.
-		quiet, err := c.client.With(nomad.WithLogger(slog.New(slog.DiscardHandler)))
-		if err != nil {
-			return nil, err
-		}
-		client, err := newAnonymousClient(quiet, certificateName(nomad.RoleServer, region),
-			nomad.WithTimeout(c.timeout), nomad.WithRetries(0), nomad.WithTransport(rejectRedirects))
+		client, err := reach.NewVerifier(c.client, nomad.RoleServer, region, nomad.WithTimeout(c.timeout), nomad.WithRetries(0))
 		if err != nil {
 			return nil, err
 		}
@@ -110,7 +88,7 @@ func notNomadError(err error) error {
 	switch {
 	case !hasHTTPResponse(err):
 		return withoutPermissionDenied(err)
-	case errors.Is(err, errRedirected):
+	case errors.Is(err, reach.ErrRedirected):
 		return explainedError{text + " (a redirect)", nomad.ErrInvalidResponse}
 	case !ok:
 		return explainedError{text, nomad.ErrInvalidResponse}
@@ -134,35 +112,3 @@ func withoutPermissionDenied(err error) error {
 	}
 	return err
 }
-
-var errRedirected = fmt.Errorf("%w: the request was redirected", nomad.ErrInvalidResponse)
-
-// rejectRedirects wraps a transport so that a redirected request fails. A redirect may lead to a real
-// agent, but the program that sent it would still be the first to receive the token.
-func rejectRedirects(next http.RoundTripper) http.RoundTripper {
-	return roundTripperFunc(func(req *http.Request) (*http.Response, error) {
-		res, err := next.RoundTrip(req)
-		if err != nil {
-			return nil, err
-		}
-		wasFollowed := res.Request != nil && res.Request.Response != nil
-		if wasFollowed || res.Header.Get("Location") != "" {
-			res.Body.Close()
-			return nil, errRedirected
-		}
-		return res, nil
-	})
-}
-
-// withoutKeepAlive wraps a transport so that each connection is closed after its response.
-func withoutKeepAlive(next http.RoundTripper) http.RoundTripper {
-	return roundTripperFunc(func(req *http.Request) (*http.Response, error) {
-		closing := *req // A RoundTripper must not modify the request that it is given.
-		closing.Close = true
-		return next.RoundTrip(&closing)
-	})
-}
-
-type roundTripperFunc func(*http.Request) (*http.Response, error)
-
-func (f roundTripperFunc) RoundTrip(req *http.Request) (*http.Response, error) { return f(req) }

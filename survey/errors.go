@@ -2,17 +2,14 @@ package survey
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
-	"strings"
 	"syscall"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -30,42 +27,12 @@ func contextError(ctx context.Context) error {
 	return err
 }
 
-// shortReason returns why a request failed, without its method and address. Servers that have the
-// same problem thus get the same text, and can be listed together.
+// shortReason is like reach.Reason, but keeps the message of an error that has been explained.
 func shortReason(err error) string {
-	var (
-		response   *nomad.APIError
-		unverified *tls.CertificateVerificationError
-		system     *os.SyscallError
-		network    *net.OpError
-		request    interface {
-			Parts() (address, reason string)
-		}
-	)
-	switch {
-	case errors.As(err, new(explainedError)):
+	if errors.As(err, new(explainedError)) {
 		return show.Error(err)
-	case errors.As(err, &response) && response.StatusCode == http.StatusUnauthorized:
-		return http.StatusText(response.StatusCode)
-	case errors.As(err, &response):
-		prefix := fmt.Sprintf("nomad: %s %s%s: %d ", response.Method, response.Address, response.Path, response.StatusCode)
-		return strings.TrimPrefix(show.Error(response), prefix)
-	case isTimeout(err):
-		return "no response"
-	case errors.As(err, &unverified):
-		return show.Error(unverified.Err)
-	case errors.Is(err, http.ErrSchemeMismatch):
-		return "the agent speaks http, not https; use an http:// address"
-	case errors.As(err, &system):
-		return show.Error(system.Err)
-	case errors.As(err, &network):
-		return show.Error(network.Err)
-	case errors.As(err, &request):
-		if _, reason := request.Parts(); reason != "" {
-			return show.Line(strings.TrimPrefix(reason, "nomad: "))
-		}
 	}
-	return strings.TrimPrefix(show.Error(err), "nomad: ")
+	return reach.Reason(err)
 }
 
 // An explainedError replaces the message of an error. The original still works with errors.Is and

@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// evaluate draws the conclusions about the named regions from a snapshot. It is a pure function: it
-// sends no requests and does not read the clock.
+// evaluate draws the conclusions about the named regions from a snapshot. It sends no requests,
+// and judges certificates by the time at which the snapshot was taken.
 func evaluate(snap snapshot, regions []string) *Cluster {
 	pool := snap.pool()
 	cluster := &Cluster{Report: &Report{Members: pool}, snapshot: &snap}

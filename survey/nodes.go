@@ -6,13 +6,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
-	"net/url"
+	"net/http"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -123,7 +122,7 @@ func lookUpAddresses(ctx context.Context, client *nomad.Client, nodes []Node) {
 	concurrently(len(nodes), maxLookups, func(i int) {
 		err := context.Cause(ctx)
 		if err == nil {
-			nodes[i].Address, err = addressOf(ctx, client, nodes[i].ID)
+			nodes[i].Address, err = reach.NodeAddress(ctx, client, nodes[i].ID)
 		}
 		if errors.Is(err, nomad.ErrUnavailable) { // Do not add load to servers that are already failing.
 			giveUp(err)
@@ -135,31 +134,12 @@ func lookUpAddresses(ctx context.Context, client *nomad.Client, nodes []Node) {
 	})
 }
 
-// addressOf returns the HTTP address that a node advertises.
-func addressOf(ctx context.Context, client *nomad.Client, id string) (string, error) {
-	var node struct {
-		HTTPAddr   string
-		TLSEnabled bool
-	}
-	// A stale read lets any server respond, which keeps the load off the leader.
-	request := &nomad.Request{Path: "/v1/node/" + url.PathEscape(id), Query: url.Values{"stale": {""}}}
-	if _, err := client.Do(ctx, request, &node); err != nil {
-		return "", err
-	}
-	if _, _, err := net.SplitHostPort(node.HTTPAddr); err != nil || strings.ContainsAny(node.HTTPAddr, "/?#@,") {
-		return "", fmt.Errorf("%w: the node does not advertise a host and port", nomad.ErrInvalidResponse)
-	}
-	if node.TLSEnabled {
-		return "https://" + node.HTTPAddr, nil
-	}
-	return "http://" + node.HTTPAddr, nil
-}
-
 // probeNodes sets either Health or Err for each node that has an address. It sends no credentials,
 // because any node can advertise any address.
 func (s *settings) probeNodes(ctx context.Context, client *nomad.Client, region string, nodes []Node) {
 	// Without keep-alive, the program is not left with an idle connection to every node.
-	anonymous, err := newAnonymousClient(client, certificateName(nomad.RoleClient, region),
+	withoutKeepAlive := func(next http.RoundTripper) http.RoundTripper { return closingTransport{next} }
+	anonymous, err := reach.NewAnonymous(client, nomad.RoleClient, region,
 		nomad.WithTimeout(s.timeout), nomad.WithRetries(1), nomad.WithTransport(withoutKeepAlive))
 	if err != nil {
 		for i := range nodes {
@@ -191,6 +171,15 @@ func (s *settings) probeNodes(ctx context.Context, client *nomad.Client, region 
 		node.Health = health
 		node.Err = explainName(err, region)
 	})
+}
+
+// A closingTransport closes each connection after its response.
+type closingTransport struct{ next http.RoundTripper }
+
+func (t closingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	closing := *req // A RoundTripper must not modify the request that it is given.
+	closing.Close = true
+	return t.next.RoundTrip(&closing)
 }
 
 var errSharedAddress = errors.New("other nodes advertise the same address, so one agent would answer for all of them")

@@ -33,8 +33,6 @@ type connection struct {
 	port  uint16
 	https bool
 
-	headers headerLines
-
 	// secrets holds the passwords and header values that must be redacted in a bundle.
 	secrets []string
 
@@ -51,7 +49,6 @@ func connect(opts commonOptions, prog *program, out *printer) (*connection, erro
 		region:  vars.Get("NOMAD_REGION"),
 		port:    opts.port,
 		https:   opts.https,
-		headers: opts.headers,
 		secrets: opts.headers.secrets(),
 	}
 	if conn.region != "" && !prog.isFormer() {
@@ -92,17 +89,6 @@ func (conn *connection) close() {
 	if conn.demo != nil {
 		conn.demo.Close()
 	}
-}
-
-// withoutCredentials returns the options that remove the token, the password and the headers of
-// -header from a copy of a client.
-func (conn *connection) withoutCredentials() []nomad.Option {
-	options := []nomad.Option{nomad.WithToken(""), nomad.WithBasicAuth("", "")}
-	for _, line := range conn.headers {
-		name, _, _ := strings.Cut(line, ":")
-		options = append(options, nomad.WithHeader(name, ""))
-	}
-	return options
 }
 
 // credentialOptions returns the client options for -header and -token-file, for which the library

@@ -4,14 +4,11 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
-	"fmt"
-	"net"
 	"net/http"
-	"os"
 	"strings"
-	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/transport"
 )
@@ -30,16 +27,16 @@ func errorText(err error) string { return strings.TrimPrefix(show.Error(err), "n
 // rewriteError returns the text of an error, in which the text of each failed request is replaced by
 // advice for an operator. The words that wrapping errors have added are kept.
 func rewriteError(err error, withAddress bool) string {
-	if address, reason, ok := splitRequestError(err); ok {
+	if address := requestAddress(err); address != "" {
 		if withAddress {
-			return address + ": " + adviceFor(err, reason)
+			return address + ": " + adviceFor(err)
 		}
-		return adviceFor(err, reason)
+		return adviceFor(err)
 	}
 	text := errorText(err)
 	causes := unwrapAll(err)
 	if len(causes) == 0 {
-		return adviceFor(err, text)
+		return adviceFor(err)
 	}
 	for _, cause := range causes {
 		// The text of a wrapped error may appear with or without the prefix "nomad: ", because
@@ -53,27 +50,19 @@ func rewriteError(err error, withAddress bool) string {
 	return text
 }
 
-// splitRequestError returns the agent's address and the reason if err is the library's error for a
-// failed request. It does not look at the errors that err wraps.
-func splitRequestError(err error) (address, reason string, ok bool) {
+// requestAddress returns the agent's address if err is the library's error for a failed request, and
+// otherwise an empty string. It does not look at the errors that err wraps.
+func requestAddress(err error) string {
 	switch err := err.(type) {
 	case *nomad.APIError, *transport.StatusError:
-		response, ok := errors.AsType[*nomad.APIError](err)
-		if !ok {
-			return "", "", false
+		if response, ok := errors.AsType[*nomad.APIError](err); ok {
+			return response.Address
 		}
-		// The reason is cut from the error's text, because the Message field lacks the advice that
-		// the library appends, such as which ACL capability is required.
-		request := fmt.Sprintf("%s %s%s: ", response.Method, response.Address, response.Path)
-		reason = strings.TrimPrefix(errorText(response), request)
-		return response.Address, strings.TrimPrefix(reason, fmt.Sprint(response.StatusCode, " ")), true
-	case interface {
-		Parts() (address, reason string)
-	}:
-		address, reason = err.Parts()
-		return address, reason, address != ""
+	case reach.RequestError:
+		address, _ := err.Parts()
+		return address
 	}
-	return "", "", false
+	return ""
 }
 
 // unwrapAll returns the errors that err wraps directly.
@@ -87,95 +76,62 @@ func unwrapAll(err error) []error {
 	return nil
 }
 
-// adviceFor says what an error means for an operator, and which flag or variable can fix it. For an
-// error that needs no explanation, it returns the given text.
-func adviceFor(err error, text string) string {
+// adviceFor says what an error means for an operator, and which flag or variable can fix it.
+func adviceFor(err error) string {
+	reason := reach.Reason(err)
 	if response, ok := errors.AsType[*nomad.APIError](err); ok {
-		return adviceForResponse(response, text)
-	}
-	if advice := adviceForCertificate(err); advice != "" {
-		return advice
+		return adviceForResponse(response, reason)
 	}
 	switch {
-	case errors.Is(err, http.ErrSchemeMismatch):
-		return "the agent speaks http, not https; use an http:// address"
+	case errors.As(err, new(x509.HostnameError)):
+		return reason + "; set -tls-server-name or NOMAD_TLS_SERVER_NAME to a name " +
+			"in the certificate, such as server.<region>.nomad"
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return reason + "; set -ca-cert or NOMAD_CACERT"
 	case errors.Is(err, nomad.ErrStreamEnded):
 		return "the agent stopped, or the connection was lost"
 	case errors.Is(err, nomad.ErrResponseTooLarge):
 		return "the response is too large"
 	case isTimeout(err):
-		// The library's own timeouts name their limit, followed by the text of the context's error.
-		limit, _, _ := strings.Cut(text, context.DeadlineExceeded.Error())
-		if limit == "" || errors.Is(err, context.Canceled) {
-			return "timed out without a response"
-		}
-		return strings.TrimSuffix(limit, ": ")
+		return describeTimeout(err)
+	case errors.Is(err, context.Canceled):
+		return "interrupted"
+	case reach.IsTLSAlert(err):
+		return reason + "; check -client-cert and -client-key, or NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY"
 	}
-	if netErr, ok := errors.AsType[*net.OpError](err); ok {
-		return adviceForNetwork(netErr)
-	}
-	return text
+	return reason
 }
 
-// adviceForCertificate explains why the agent's certificate was rejected. It returns an empty string
-// for any other error.
-func adviceForCertificate(err error) string {
-	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		// Package x509 also reports a certificate that is not valid yet as expired.
-		if start := invalid.Cert.NotBefore; time.Now().Before(start) {
-			return "the agent's certificate is not valid before " + start.UTC().Format(time.RFC3339) +
-				"; check the clocks"
-		}
-		return "the agent's certificate expired on " + invalid.Cert.NotAfter.UTC().Format(time.RFC3339)
+// describeTimeout names the limit of a timeout if that is known, because -timeout can raise it.
+func describeTimeout(err error) string {
+	text := errorText(err)
+	if request, ok := err.(reach.RequestError); ok && requestAddress(err) != "" {
+		_, text = request.Parts()
 	}
-	if wrongName, ok := errors.AsType[x509.HostnameError](err); ok {
-		return show.Error(wrongName) + "; set -tls-server-name or NOMAD_TLS_SERVER_NAME to a name " +
-			"in the certificate, such as server.<region>.nomad"
+	// The library's own timeouts name their limit, followed by the text of the context's error.
+	limit, _, _ := strings.Cut(text, context.DeadlineExceeded.Error())
+	if limit == "" || errors.Is(err, context.Canceled) {
+		return "timed out without a response"
 	}
-	if errors.As(err, new(x509.UnknownAuthorityError)) {
-		return "the agent's certificate is signed by an unknown authority; set -ca-cert or NOMAD_CACERT"
-	}
-	return ""
+	return strings.TrimSuffix(limit, ": ")
 }
 
-// adviceForNetwork explains a network error. It leaves out the addresses of the connection, because
-// the local port would make the same problem look different each time.
-func adviceForNetwork(err *net.OpError) string {
-	switch err.Op {
-	case "remote error": // Package tls uses this operation for an alert from the peer.
-		return "the agent rejected the TLS handshake (" + show.Error(err.Err) + "); " +
-			"check -client-cert and -client-key, or NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY"
-	case "proxyconnect":
-		return "cannot connect to the proxy in HTTP_PROXY or HTTPS_PROXY: " + show.Error(err.Err)
-	}
-	if syscallErr, ok := errors.AsType[*os.SyscallError](err); ok {
-		return show.Error(syscallErr.Err)
-	}
-	return show.Error(err.Err)
-}
-
-// adviceForResponse explains an error response from an agent or from a proxy in front of it.
-func adviceForResponse(response *nomad.APIError, text string) string {
-	status := fmt.Sprintf("%d %s", response.StatusCode, http.StatusText(response.StatusCode))
-	isWebPage := strings.HasPrefix(response.Message, "<")
-	// The only part of Nomad that responds with 401 is the task API, and it always sends this word.
-	isTaskAPI := strings.EqualFold(response.Message, "unauthorized")
+// adviceForResponse adds advice to the reason for an error response from an agent or a proxy.
+func adviceForResponse(response *nomad.APIError, reason string) string {
 	// Nomad calls every server unknown that is not alive, even if it is still a member.
 	_, server, isUnknownServer := strings.Cut(response.Message, "unknown Nomad server ")
 
 	switch {
-	case response.StatusCode == http.StatusUnauthorized && !isTaskAPI:
-		return "a proxy refused the request (" + status + "); check the user and password in " +
-			"NOMAD_HTTP_AUTH=user:password or in the address"
+	case reach.IsProxyLogin(response):
+		return reason + "; check the user and password in NOMAD_HTTP_AUTH=user:password or in the address"
 	case isUnknownServer:
 		return "no server named " + server + " is alive"
-	case isWebPage && response.StatusCode == http.StatusForbidden:
-		return "a proxy refused the request (" + status + "); if it needs a header, use -header"
-	case isWebPage:
-		return "a proxy or another program responded with a web page (" + status + "); " +
-			"check the address, and whether the proxy can reach Nomad"
+	case reach.IsWebPage(response) && response.StatusCode == http.StatusForbidden:
+		return reason + "; if it needs a header, use -header"
+	case reach.IsWebPage(response):
+		return reason + "; check the address, and whether the proxy can reach Nomad"
 	}
-	return text
+	return reason
 }
 
 // isTimeout reports whether a request failed because its deadline passed.

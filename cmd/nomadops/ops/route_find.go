@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -233,18 +234,11 @@ func routeToNode(ctx context.Context, conn *connection, cluster *survey.Cluster,
 		client: client,
 		target: nomad.OnNode(node.ID),
 	}
-	var details struct {
-		HTTPAddr   string
-		TLSEnabled bool
-	}
-	request := &nomad.Request{Path: "/v1/node/" + node.ID, Query: url.Values{"stale": {""}}}
-	if _, err := client.Do(ctx, request, &details); err != nil || details.HTTPAddr == "" {
+	address, err := reach.NodeAddress(ctx, client, node.ID)
+	if err != nil {
 		return r
 	}
-	r.address = "http://" + details.HTTPAddr
-	if details.TLSEnabled {
-		r.address = "https://" + details.HTTPAddr
-	}
+	r.address = address
 	r.directErr = verifyNodeAddress(ctx, conn, r)
 	if r.directErr == nil {
 		r.tryDirect(ctx)
@@ -252,17 +246,18 @@ func routeToNode(ctx context.Context, conn *connection, cluster *survey.Cluster,
 	return r
 }
 
-// verifyNodeAddress checks, without sending credentials, that a client agent responds at the address
-// of a route. Seen from this machine, an advertised address such as 127.0.0.1 can be any program.
+// verifyNodeAddress returns an error unless the address of a route may get the credentials. It checks
+// without them that a client agent responds there, because an advertised address such as 127.0.0.1 can
+// be any program when it is seen from this machine.
 func verifyNodeAddress(ctx context.Context, conn *connection, r route) error {
-	direct, err := survey.Direct(r.client, r.address, r.role, r.region)
+	if strings.HasPrefix(conn.clients[0].Address(), "https:") && !strings.HasPrefix(r.address, "https:") {
+		return errors.New("it does not use TLS, and credentials for an https address are not sent over http")
+	}
+	anonymous, err := reach.NewVerifier(r.client, r.role, r.region, nomad.WithAddress(r.address), nomad.WithRetries(1))
 	if err != nil {
 		return err
 	}
-	anonymous, err := direct.With(conn.withoutCredentials()...)
-	if err != nil {
-		return err
-	}
+	defer anonymous.Close()
 	ctx, cancel := context.WithTimeout(ctx, directTimeout)
 	defer cancel()
 	health, err := anonymous.Agent.Health(ctx, nomad.RoleClient)
