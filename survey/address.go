@@ -4,8 +4,8 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
@@ -44,9 +44,8 @@ func Direct(client *nomad.Client, address string, role nomad.Role, region string
 }
 
 // guessAddresses returns the HTTP addresses at which a server may listen, in the order in which to
-// try them. clientAddress is the address of the caller's Client. The result is empty if the server
-// is not to be asked.
-func (s *settings) guessAddresses(clientAddress string, m nomad.Member) []string {
+// try them. The result is empty if the server is not to be asked.
+func (s *settings) guessAddresses(client *nomad.Client, m nomad.Member) []string {
 	if s.isWanted != nil && !s.isWanted(m) {
 		return nil
 	}
@@ -56,28 +55,56 @@ func (s *settings) guessAddresses(clientAddress string, m nomad.Member) []string
 		}
 		return nil
 	}
+	var guesses []string
+	schemes := s.guessSchemes(client)
+	for _, port := range s.guessPorts(client, m) {
+		for _, scheme := range schemes {
+			guesses = append(guesses, addressFunc(scheme, port)(m))
+		}
+	}
+	return guesses
+}
 
-	scheme, port, isExplicit := schemeAndPort(clientAddress)
-	if s.https {
-		scheme = "https"
+// guessSchemes returns the schemes that the servers may use, in the order in which to try them. It
+// never returns http for a Client with an https address, whose credentials must stay encrypted.
+func (s *settings) guessSchemes(client *nomad.Client) []string {
+	switch {
+	case s.https, isHTTPS(client.Address()):
+		return []string{"https"}
+	case hasTLSSettings(client):
+		// The Client's address may belong to a load balancer that speaks TLS only to the servers.
+		return []string{"https", "http"}
 	}
+	return []string{"http"}
+}
+
+// hasTLSSettings reports whether a Client was configured for TLS. Only such a Client chooses https
+// for an address without a scheme. The copy that shows this sends no request.
+func hasTLSSettings(client *nomad.Client) bool {
+	schemeless, err := client.With(nomad.WithAddress("nomad.invalid:4646"))
+	return err == nil && isHTTPS(schemeless.Address())
+}
+
+func isHTTPS(address string) bool { return strings.HasPrefix(address, "https:") }
+
+// guessPorts returns the ports at which a server may listen, in the order in which to try them.
+func (s *settings) guessPorts(client *nomad.Client, m nomad.Member) []uint16 {
 	if s.port != 0 {
-		return []string{addressFunc(scheme, s.port)(m)}
+		return []uint16{s.port}
 	}
-	guesses := []string{addressFunc(scheme, port)(m)}
+	_, port, isExplicit := schemeAndPort(client.Address())
 	// Servers that gossip at localhost belong to a test or are reached through a tunnel. An agent at
 	// the default port of this machine is then most likely part of another cluster.
 	isLocalhost := m.Addr == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || m.Addr == netip.IPv6Loopback()
 	if port == defaultPort || isLocalhost && isExplicit {
-		return guesses
+		return []uint16{port}
 	}
-	atDefaultPort := addressFunc(scheme, defaultPort)(m)
 	if isExplicit || !s.avoidsProxies {
-		return append(guesses, atDefaultPort)
+		return []uint16{port, defaultPort}
 	}
 	// An address without a port usually belongs to a load balancer. If that also runs on the servers,
 	// port 80 or 443 can respond with one server's name and another server's health.
-	return slices.Insert(guesses, 0, atDefaultPort)
+	return []uint16{defaultPort, port}
 }
 
 // schemeAndPort returns the scheme and the port of a Client's address, and reports whether the
@@ -110,6 +137,26 @@ func raftAddressesOf(servers []nomad.Member) map[string]bool {
 func portOf(address string) uint16 {
 	_, port, _ := schemeAndPort(address)
 	return port
+}
+
+// countPorts returns how many different ports the addresses have.
+func countPorts(addresses []string) int {
+	ports := map[uint16]bool{}
+	for _, address := range addresses {
+		ports[portOf(address)] = true
+	}
+	return len(ports)
+}
+
+// A listener is the part of an address that the servers of a cluster usually have in common.
+type listener struct {
+	scheme string
+	port   uint16
+}
+
+func listenerOf(address string) listener {
+	scheme, port, _ := schemeAndPort(address)
+	return listener{scheme, port}
 }
 
 // hasGossipHost reports whether the host in an address is the IP address at which a server gossips.

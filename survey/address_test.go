@@ -28,6 +28,7 @@ const fakeToken = "11111111-2222-4333-8444-555555555555"
 // refuses connections.
 type fakeNetwork struct {
 	handlers map[string]http.HandlerFunc // The keys have the form scheme://host:port.
+	failures map[string]error            // Connections to these addresses fail with the error.
 
 	mu          sync.Mutex
 	contacted   map[string]bool
@@ -36,7 +37,7 @@ type fakeNetwork struct {
 
 // newFakeNetwork returns a network in which the servers s1 to s3 listen at 10.0.0.1 to 10.0.0.3.
 func newFakeNetwork(scheme, port string) *fakeNetwork {
-	n := &fakeNetwork{handlers: map[string]http.HandlerFunc{}, contacted: map[string]bool{}, credentials: map[string]bool{}}
+	n := &fakeNetwork{handlers: map[string]http.HandlerFunc{}, failures: map[string]error{}, contacted: map[string]bool{}, credentials: map[string]bool{}}
 	for i := 1; i <= 3; i++ {
 		n.handlers[fmt.Sprintf("%s://10.0.0.%d:%s", scheme, i, port)] = fakeServer(i)
 	}
@@ -51,6 +52,9 @@ func (n *fakeNetwork) RoundTrip(r *http.Request) (*http.Response, error) {
 		n.credentials[address] = true
 	}
 	n.mu.Unlock()
+	if err := n.failures[address]; err != nil {
+		return nil, err
+	}
 	handler := n.handlers[address]
 	if handler == nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
@@ -169,6 +173,7 @@ func TestStrangersGetNoCredentials(t *testing.T) {
 		"an empty response":     {respond(200, ""), "the response is not from a Nomad agent", nomad.ErrInvalidResponse},
 		"Consul":                {respond(200, `"10.0.0.1:8300"`), "the response is not from a Nomad agent", nomad.ErrInvalidResponse},
 		"a forward proxy":       {respond(403, "<html>Access denied</html>"), "a proxy or another program refused the request (403 Forbidden)", nomad.ErrInvalidResponse},
+		"a refusal in JSON":     {respond(403, `{"message":"Permission denied"}`), "a proxy or another program refused the request (403 Forbidden)", nomad.ErrInvalidResponse},
 		"a login":               {respond(401, ""), "a proxy or another program refused the request (401 Unauthorized)", nomad.ErrInvalidResponse},
 		"a proxy with no route": {respond(502, "<html>Bad Gateway</html>"), "the response was 502 Bad Gateway", nomad.ErrUnavailable},
 		"a program that hangs":  {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "no response", nil},

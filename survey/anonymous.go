@@ -74,11 +74,14 @@ func hasHTTPResponse(err error) bool {
 }
 
 // isNomadRefusal reports whether err is exactly the response that Nomad gives to a request without a
-// token when ACLs are enabled.
+// token when ACLs are enabled. It compares the body, which is plain text, because Message can also be
+// a field of another program's JSON.
 func isNomadRefusal(err error) bool {
 	response, ok := errors.AsType[*nomad.APIError](err)
-	return ok && response.StatusCode == http.StatusForbidden && response.Message == "Permission denied"
+	return ok && response.StatusCode == http.StatusForbidden && strings.TrimSpace(string(response.Body())) == "Permission denied"
 }
+
+var errSpeaksHTTPS = explainedError{"it speaks https, not http: set the TLS variables, such as NOMAD_CACERT", nomad.ErrInvalidResponse}
 
 // notNomadError describes an address that failed verification. err is the error of the anonymous
 // request for the member list. The result never quotes the response, which may be a web page.
@@ -95,6 +98,8 @@ func notNomadError(err error) error {
 	}
 	status := strings.TrimSpace(fmt.Sprint(response.StatusCode, " ", http.StatusText(response.StatusCode)))
 	switch {
+	case strings.Contains(response.Message, "HTTP request to an HTTPS server"):
+		return errSpeaksHTTPS
 	case errors.Is(err, nomad.ErrPermissionDenied):
 		return explainedError{"a proxy or another program refused the request (" + status + ")", nomad.ErrInvalidResponse}
 	case response.StatusCode == http.StatusTooManyRequests, response.StatusCode >= http.StatusInternalServerError:

@@ -2,7 +2,9 @@ package survey
 
 import (
 	"context"
+	"errors"
 	"iter"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -22,7 +24,7 @@ type collector struct {
 
 	mu            sync.Mutex
 	anonymous     map[string]*nomad.Client // anonymous holds a client without credentials for each region.
-	workingPorts  map[uint16]bool          // A server has responded at each of these guessed ports.
+	foundAt       map[listener]bool        // A server has responded at each of these guessed schemes and ports.
 	tokenAccepted map[string]bool          // A server has accepted the ACL token in each of these regions.
 }
 
@@ -45,7 +47,7 @@ func newCollector(s *settings, agents []*nomad.Client, pool []nomad.Member) *col
 		raftAddresses: raftAddressesOf(pool),
 		slots:         make(chan struct{}, s.concurrency),
 		anonymous:     map[string]*nomad.Client{},
-		workingPorts:  map[uint16]bool{},
+		foundAt:       map[listener]bool{},
 		tokenAccepted: map[string]bool{},
 	}
 	for _, agent := range agents {
@@ -64,7 +66,7 @@ func (c *collector) close() {
 // newTarget guesses the addresses of a server. It may call functions from the options, so it must
 // run in the goroutine that called Run or Look.
 func (c *collector) newTarget(m nomad.Member) target {
-	return target{member: m, guesses: c.guessAddresses(c.client.Address(), m)}
+	return target{member: m, guesses: c.guessAddresses(c.client, m)}
 }
 
 // collect calls probe for all targets concurrently, and yields the index and the observation of each
@@ -117,7 +119,11 @@ func (c *collector) probeGuesses(ctx context.Context, server target) observation
 	ctx, cancel := context.WithTimeout(ctx, max(c.timeout, c.gracePeriod()))
 	defer cancel()
 	var attempts []observation
+	hangs := map[uint16]bool{}
 	for _, address := range server.guesses {
+		if hangs[portOf(address)] { // An agent rejects the wrong scheme at once, so the other one would hang too.
+			continue
+		}
 		obs := c.probeGuess(ctx, server, address)
 		obs.duration = time.Since(started)
 		if obs.hasName(server.member) || obs.isFailingAgent() && !obs.hasForeignLeader(c.raftAddresses) {
@@ -125,20 +131,46 @@ func (c *collector) probeGuesses(ctx context.Context, server target) observation
 			return obs
 		}
 		attempts = append(attempts, obs)
+		hangs[portOf(address)] = isTimeout(obs.err)
 		if ctx.Err() != nil {
 			break
 		}
 	}
 
-	// An address without a port usually belongs to a load balancer, and says nothing about the port of
-	// the servers. Nomad's default port is then the most likely one.
-	obs := attempts[0]
-	if _, _, isExplicit := schemeAndPort(c.client.Address()); !isExplicit && portOf(obs.address) != defaultPort {
-		obs = attempts[len(attempts)-1]
-	}
+	obs := c.mostLikely(attempts)
 	obs.duration = time.Since(started)
 	obs.attempts = attempts
 	return obs
+}
+
+// mostLikely returns the failed attempt whose address is most likely the server's own, without regard
+// to where other servers were found.
+func (c *collector) mostLikely(attempts []observation) observation {
+	// An address without a port usually belongs to a load balancer, and says nothing about the port of
+	// the servers. Nomad's default port is then the most likely one.
+	_, likelyPort, isExplicit := schemeAndPort(c.client.Address())
+	if !isExplicit {
+		likelyPort = defaultPort
+	}
+	// A problem with TLS shows that something listens at the address, and is what the caller can fix.
+	triedHTTPS := isHTTPS(attempts[0].address)
+	for _, port := range []uint16{likelyPort, defaultPort} {
+		for _, attempt := range attempts {
+			hasTLSProblem := attempt.hasFailedHandshake() || !triedHTTPS && errors.Is(attempt.err, errSpeaksHTTPS)
+			if portOf(attempt.address) == port && hasTLSProblem {
+				return attempt
+			}
+		}
+	}
+	best := attempts[0]
+	for _, attempt := range attempts {
+		isBetterPort := portOf(attempt.address) == likelyPort && portOf(best.address) != likelyPort
+		isBetterScheme := portOf(attempt.address) == portOf(best.address) && errors.Is(best.err, http.ErrSchemeMismatch)
+		if isBetterPort || isBetterScheme {
+			best = attempt
+		}
+	}
+	return best
 }
 
 // probeGuess asks a server at one guessed address. It sends credentials only after the address has
@@ -152,8 +184,8 @@ func (c *collector) probeGuess(ctx context.Context, server target, address strin
 	}
 	obs := observation{address: address}
 	if c.needsVerification(client.Address(), server.member) {
-		// An address that hangs must leave time for the other guesses.
-		verifyCtx, cancel := context.WithTimeout(ctx, c.timeout/time.Duration(len(server.guesses)))
+		// An address that hangs must leave time for the other ports.
+		verifyCtx, cancel := context.WithTimeout(ctx, c.timeout/time.Duration(countPorts(server.guesses)))
 		obs = c.verify(verifyCtx, address, server.member.Region())
 		cancel()
 		if obs.err != nil {
@@ -182,15 +214,14 @@ func (c *collector) timeLimit() time.Duration {
 }
 
 // noteFound records what a server's response at a guessed address reveals about the other servers:
-// which port they are likely to use, and whether their region knows the ACL token.
+// which scheme and port they are likely to use, and whether their region knows the ACL token.
 func (c *collector) noteFound(obs observation) {
 	if obs.view != nil {
 		c.noteTokenAccepted(obs.view.ServerRegion)
 	}
-	port := portOf(obs.address)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.workingPorts[port] = true
+	c.foundAt[listenerOf(obs.address)] = true
 }
 
 // noteTokenAccepted records that a server of a region has accepted the ACL token.
@@ -201,18 +232,23 @@ func (c *collector) noteTokenAccepted(region string) {
 }
 
 // interpret improves the description of a failed probe with the responses of the other servers so
-// far. It selects the attempt at a port where other servers were found, and explains a refused
-// token.
+// far. It selects the attempt at a scheme and port where other servers were found, and explains a
+// refused token.
 func (c *collector) interpret(m nomad.Member, obs observation) observation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, attempt := range obs.attempts {
-		if obs.view == nil && c.workingPorts[portOf(attempt.address)] {
-			attempt.duration = obs.duration
-			obs = attempt
-			break
-		}
+	likely := slices.DeleteFunc(slices.Clone(obs.attempts), func(attempt observation) bool {
+		return !c.foundAt[listenerOf(attempt.address)]
+	})
+	duration := obs.duration
+	// A rejected certificate also outweighs the response of another agent, which may have come from a
+	// load balancer on the server's machine.
+	if i := slices.IndexFunc(likely, observation.hasFailedHandshake); i >= 0 {
+		obs = likely[i]
+	} else if len(likely) > 0 && obs.view == nil {
+		obs = likely[0]
 	}
+	obs.duration = duration
 	obs.err = explainRefusal(obs, c.raftAddresses, c.tokenAccepted[m.Region()])
 	return obs
 }

@@ -2,9 +2,11 @@ package survey
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"syscall"
 
 	"github.com/nomad-go/nomad"
@@ -64,6 +66,17 @@ func explainRefusal(obs observation, raftAddresses map[string]bool, isAcceptedIn
 		return explainedError{notReadyText, err}
 	}
 	return explainedError{"it refuses the ACL token, which may be valid only in another region", err}
+}
+
+// explainName adds advice to the error for an agent that presents one of Nomad's own certificates,
+// which are issued for a role and a region rather than for an address. The caller may never have
+// needed a TLS server name before, because those certificates are also valid for localhost.
+func explainName(err error, role nomad.Role, region string) error {
+	mismatch, ok := errors.AsType[x509.HostnameError](err)
+	if !ok || !slices.Contains(mismatch.Certificate.DNSNames, reach.CertificateName(role, region)) {
+		return err
+	}
+	return explainedError{"its certificate is not issued for its address: set the TLS server name (NOMAD_TLS_SERVER_NAME) to server." + region + ".nomad", err}
 }
 
 // isAPIError reports whether err is an HTTP response that reports a failure.

@@ -101,6 +101,9 @@ func ExampleWaitUntilSafeToStop() {
 
 	for _, name := range []string{"server-3", "server-2", "server-1"} {
 		err := survey.WaitUntilSafeToStop(ctx, client, "global",
+			// Use these two options in every rolling restart. Give real servers about 30 s.
+			survey.WithAllServersChecked(),
+			survey.WithMinHealthyTime(100*time.Millisecond),
 			survey.WithOnWait(func(reason error) { log.Print("waiting: ", reason) }),
 			// Agents in memory share an IP address. Those of a real pool are found without this option.
 			survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) }))

@@ -2,6 +2,7 @@ package survey
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -41,8 +42,8 @@ func Look(ctx context.Context, agents []*nomad.Client, opts ...Option) (*Cluster
 	if err != nil {
 		return nil, err
 	}
-	if s.onWait != nil {
-		return nil, invalidArgument("WithOnWait is not an option of Look")
+	if s.waitOption != "" {
+		return nil, invalidArgument("%s is not an option of Look", s.waitOption)
 	}
 	return s.look(ctx, agents)
 }
@@ -231,17 +232,32 @@ func (insp *inspection) probeServer(ctx context.Context, server target) observat
 	if insp.waitsForHealth {
 		obs = insp.reprobeGiven(ctx, obs)
 	}
-	if !mayBeProxy {
-		return obs
+	if mayBeProxy {
+		obs.proxyErr = proxyError(obs.address)
 	}
-	obs.proxyErr = proxyError(obs.address)
 	// A certificate that was rejected at the guessed address is the server's own, whereas a proxy
 	// presents a different one.
-	rejected := rejectedCertificate(guessed.err)
+	rejected := guessed.firstRejectedToExpire()
 	if rejected != nil && (obs.certificate == nil || rejected.NotAfter.Before(obs.certificate.NotAfter)) {
 		obs.certificate = rejected
 	}
 	return obs
+}
+
+// firstRejectedToExpire returns the certificate that expires first among those that were rejected at
+// a server's most likely address and at Nomad's default port, or nil if none was rejected there.
+func (obs observation) firstRejectedToExpire() *x509.Certificate {
+	first := rejectedCertificate(obs.err)
+	for _, attempt := range obs.attempts {
+		rejected := rejectedCertificate(attempt.err)
+		if rejected == nil || portOf(attempt.address) != defaultPort {
+			continue
+		}
+		if first == nil || rejected.NotAfter.Before(first.NotAfter) {
+			first = rejected
+		}
+	}
+	return first
 }
 
 // proxyError explains why a server that responded at a given address still counts as not checked.

@@ -9,8 +9,10 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"io"
+	"log"
 	"log/slog"
 	"math/big"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -41,7 +43,26 @@ func lookAt(t *testing.T, cluster *nomadtest.Cluster, agents string, opts ...sur
 }
 
 // nowhere is for a look from which the servers cannot be reached at their addresses.
-var nowhere = survey.WithAddress(func(nomad.Member) string { return "http://127.0.0.1:1" })
+var nowhere = survey.WithAddress(func(nomad.Member) string { return refusingAddress })
+
+// refusingAddress is an address on loopback that refuses connections. TestMain sets it.
+var refusingAddress string
+
+func TestMain(m *testing.M) {
+	// The local port of an open connection belongs to this process, and nothing listens on it.
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer listener.Close()
+	conn, err := net.Dial("tcp", listener.Addr().String())
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer conn.Close()
+	refusingAddress = "http://" + conn.LocalAddr().String()
+	m.Run()
+}
 
 // unhealthy is the health response of a follower that cannot open RPC connections.
 var unhealthy = nomadtest.Status(500, `{"server":{"ok":false,"message":"rpc error: bad certificate"}}`)
@@ -464,7 +485,7 @@ func TestLookArguments(t *testing.T) {
 		_, err := survey.Look(t.Context(), agents)
 		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
 	}
-	for _, opt := range []survey.Option{{}, survey.WithPatience(-1), survey.WithServers(nil), survey.WithOnWait(func(error) {}), survey.WithProgress(func(int, int, survey.Server) {})} {
+	for _, opt := range []survey.Option{{}, survey.WithPatience(-1), survey.WithServers(nil), survey.WithOnWait(func(error) {}), survey.WithAllServersChecked(), survey.WithMinHealthyTime(time.Second), survey.WithProgress(func(int, int, survey.Server) {})} {
 		_, err := survey.Look(t.Context(), clients, opt)
 		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
 	}
@@ -538,5 +559,44 @@ func TestGivenAgentOfAnotherCluster(t *testing.T) {
 		seen = lookAt(t, cluster, "server-1 server-2 client-1")
 		require.Len(t, seen.Problems, 1)
 		assert.ErrorContains(t, seen.Problems[0], "not accepting requests yet")
+	})
+}
+
+// TestSlowRequestStarvesNoOther lets each of a server's optional responses hang in turn.
+func TestSlowRequestStarvesNoOther(t *testing.T) {
+	for _, slow := range []string{"/v1/agent/health", "/v1/agent/self", "/v1/status/leader"} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.TLS()))
+			cluster.Agent("server-3").Inject(nomadtest.Stall(), nomadtest.On(slow))
+			seen := lookAt(t, cluster, "server-3", survey.WithSelf(), survey.WithHealth(), survey.WithPatience(0))
+			server := seen.Report.Servers[2]
+			assert.Equal(t, slow != "/v1/agent/health", server.Health != nil, slow)
+			assert.Equal(t, slow != "/v1/agent/self", server.Self != nil, slow)
+			assert.Equal(t, slow != "/v1/status/leader", server.Leader != "", slow)
+		})
+	}
+}
+
+// TestRemovalAdviceNamesNoLoadBalancer has a server that has left and that only server-2 still lists.
+// The load balancer happens to choose server-2.
+func TestRemovalAdviceNamesNoLoadBalancer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Agent("server-3").Leave()
+		listing(cluster.Agent("server-1"), only("server-1.global", "server-2.global"))
+		network := newFakeNetwork("http", "4646")
+		client := network.client(t, "http://lb")
+		network.handlers["http://lb"] = cluster.Agent("server-2").ServeHTTP
+		network.handlers["http://server-1.global"] = cluster.Agent("server-1").ServeHTTP
+		advice := func() string {
+			byName := survey.WithAddress(func(m nomad.Member) string { return "http://" + m.Name })
+			seen, err := survey.Look(t.Context(), []*nomad.Client{client}, byName)
+			require.NoError(t, err)
+			return seen.Regions[0].Servers[2].Problem
+		}
+		const begin = "left: start it, or remove it with nomad server force-leave -prune "
+		assert.Equal(t, begin+"server-3.global, sent directly to server-2.global, because that server still lists it", advice())
+		network.handlers["http://server-2.global"] = cluster.Agent("server-2").ServeHTTP
+		assert.Equal(t, begin+"-address=http://server-2.global server-3.global, because server-2.global still lists it", advice())
 	})
 }

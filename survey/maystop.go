@@ -2,6 +2,7 @@ package survey
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -85,6 +86,43 @@ func (c Cluster) MayStop() error {
 		return nil
 	}
 	return refusal
+}
+
+// ErrNotChecked reports that a server could not be checked at its own address, although
+// [WithAllServersChecked] requires it. RegionServer.NotChecked has the reason for each server.
+var ErrNotChecked = errors.New("survey: a server was not checked at its own address")
+
+// notCheckedError is an ErrNotChecked that says what a program can do about it.
+type notCheckedError struct{}
+
+func (notCheckedError) Is(target error) bool { return target == ErrNotChecked }
+
+func (notCheckedError) Error() string {
+	return "if an address is wrong, list all servers in NOMAD_ADDR or nomad.WithAddresses, or use survey.WithPort; " +
+		"to rely on the leader's report instead, leave out survey.WithAllServersChecked"
+}
+
+// requireAllChecked returns an error that names each server which was not checked at its own address,
+// or nil if there is none.
+func (c Cluster) requireAllChecked() error {
+	var reasons []string
+	for _, r := range c.Regions {
+		for _, s := range r.Servers {
+			if s.NotChecked == nil {
+				continue
+			}
+			reason := show.Line(s.Member.Name) + " was not checked"
+			if s.Guessed {
+				reason += " at " + s.Address
+			}
+			reasons = append(reasons, reason+": "+show.Error(s.NotChecked))
+		}
+	}
+	if reasons == nil {
+		return nil
+	}
+	advice := notCheckedError{}
+	return unsafeError{append(reasons, advice.Error()), []error{advice}}
 }
 
 // isSingleServer reports whether the region has only one server and is not configured to expect more.

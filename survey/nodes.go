@@ -3,7 +3,6 @@ package survey
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -169,7 +168,7 @@ func (s *settings) probeNodes(ctx context.Context, client *nomad.Client, region 
 		node := queue[i]
 		health, err := healthAt(ctx, anonymous, node.Address)
 		node.Health = health
-		node.Err = explainName(err, region)
+		node.Err = explainName(err, nomad.RoleClient, region)
 	})
 }
 
@@ -228,17 +227,6 @@ func healthAt(ctx context.Context, anonymous *nomad.Client, address string) (*no
 		return nil, err
 	}
 	return health, nil
-}
-
-// explainName adds advice to the error for a node that presents one of Nomad's own certificates, which
-// are issued for a role and a region rather than for an address. The caller may never have needed a
-// TLS server name before, because those certificates are also valid for localhost.
-func explainName(err error, region string) error {
-	mismatch, ok := errors.AsType[x509.HostnameError](err)
-	if !ok || !slices.Contains(mismatch.Certificate.DNSNames, "client."+region+".nomad") {
-		return err
-	}
-	return explainedError{"its certificate is not issued for its address: set the TLS server name (NOMAD_TLS_SERVER_NAME) to server." + region + ".nomad", err}
 }
 
 // concurrently calls do for each index from 0 to n-1, with at most limit calls running at a time. It

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -79,6 +80,15 @@ func (obs observation) hasName(m nomad.Member) bool {
 // gossip address.
 func (obs observation) isFrom(m nomad.Member) bool { return obs.hasName(m) && obs.gossipsAt(m) }
 
+// isAtOwnAddress reports whether the responses came from the server m, at an address that is unlikely
+// to be a load balancer's: one that was guessed for this server, or that has its gossip IP address.
+func (obs observation) isAtOwnAddress(m nomad.Member) bool {
+	if !obs.isFrom(m) || obs.proxyErr != nil {
+		return false
+	}
+	return !obs.isGiven || hasGossipHost(obs.address, m)
+}
+
 // gossipsAt reports whether the responses came from a server that has the same gossip address as m.
 // That server may have a different name, for example after it was renamed.
 func (obs observation) gossipsAt(m nomad.Member) bool {
@@ -122,3 +132,9 @@ func (obs observation) isFailingAgent() bool {
 // which shows that it is running. A response from an address that failed verification does not
 // count.
 func (obs observation) hasErrorResponse() bool { return obs.client != nil && isAPIError(obs.err) }
+
+// hasFailedHandshake reports whether something speaks TLS at the address, but one side has rejected
+// the other's certificate.
+func (obs observation) hasFailedHandshake() bool {
+	return rejectedCertificate(obs.err) != nil || reach.IsTLSAlert(obs.err)
+}

@@ -36,6 +36,8 @@ type settings struct {
 	patience       time.Duration
 	waitsForHealth bool
 	onWait         func(reason error)
+	allChecked     bool
+	minHealthyTime time.Duration
 
 	// avoidsProxies is set while waiting until a server may be stopped. Each server is then asked first
 	// at the address that is least likely to be a load balancer. No option sets it.
@@ -45,6 +47,7 @@ type settings struct {
 	// option that was given, so that the other functions can name it in their error.
 	serverOption string // Nodes rejects this option.
 	lookOption   string // Run and Nodes reject this option.
+	waitOption   string // Look rejects this option. It is also stored in lookOption.
 }
 
 // newSettings applies opts to the default settings.
@@ -71,11 +74,15 @@ func (s *settings) gracePeriod() time.Duration {
 // servers share an IP address, as they do in package nomadtest.
 //
 // By default the address is guessed, because gossip does not say where a server listens for HTTP.
-// The guess is the IP address at which the server gossips, with the scheme of the Client's own
-// address. The port of the Client's address is tried first, and then 4646. If the Client's address
-// has no port, WaitUntilSafeToStop and LookUntilSafeToStop try 4646 before 80 or 443. A server that
-// gossips at 127.0.0.1 or ::1 is not tried at 4646 if the Client's address names another port,
-// because that could reach an unrelated agent on your own machine.
+// The guess is the IP address at which the server gossips. The port of the Client's address is tried
+// first, and then 4646. If the Client's address has no port, WaitUntilSafeToStop and
+// LookUntilSafeToStop try 4646 before 80 or 443. A server that gossips at 127.0.0.1 or ::1 is not
+// tried at 4646 if the Client's address names another port, because that could reach an unrelated
+// agent on your own machine.
+//
+// The scheme is that of the Client's address, so a Client with an https address never tries http. If
+// the address uses http but the Client has TLS settings, as behind a load balancer that adds TLS,
+// each port is tried with https first.
 //
 // A guessed address gets no token, password or header of nomad.WithHeader until it has answered a
 // request without them as Nomad does. The same holds for an address from this function whose host
@@ -105,9 +112,9 @@ func WithPort(port uint16) Option {
 	}}
 }
 
-// WithHTTPS uses https for the guessed addresses of the servers even if the Client's own address
-// does not, as with a local proxy. The servers' certificates must be valid as [HTTPSAddress]
-// describes. Nodes does not accept this option.
+// WithHTTPS uses only https for the guessed addresses of the servers, even if the Client's own
+// address uses http. The servers' certificates must be valid as [HTTPSAddress] describes. Nodes does
+// not accept this option.
 func WithHTTPS() Option {
 	return Option{func(s *settings) error {
 		s.https = true
@@ -145,9 +152,49 @@ func WithOnWait(onWait func(reason error)) Option {
 			return errors.New("WithOnWait: the function is nil")
 		}
 		s.onWait = onWait
-		s.lookOption = "WithOnWait"
+		s.setWaitOption("WithOnWait")
 		return nil
 	}}
+}
+
+// WithAllServersChecked makes it a reason to wait if a server could not be checked at its own
+// address. That reason names the server, and is an [ErrNotChecked]. Use this option in a rolling
+// restart. By default such a server counts on its leader's report alone, which does not show a wrong
+// gossip key or a bad certificate, so a restart can break one server after the other.
+//
+// Only WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
+func WithAllServersChecked() Option {
+	return Option{func(s *settings) error {
+		s.allChecked = true
+		s.setWaitOption("WithAllServersChecked")
+		return nil
+	}}
+}
+
+// WithMinHealthyTime sets how long the checks must keep passing before it is safe to stop a server,
+// like min_healthy_time in a Nomad job. A failed check starts the time again, so a server that keeps
+// crashing does not pass. The default is 0, with which one check is enough.
+//
+// A server can crash and come back between two checks. During this time, each server that was
+// reached at its own address is therefore also asked for its leader five times a second. The time
+// starts again if one of them does not respond or names another leader.
+//
+// Only WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
+func WithMinHealthyTime(d time.Duration) Option {
+	return Option{func(s *settings) error {
+		if d < 0 {
+			return fmt.Errorf("WithMinHealthyTime(%v): want 0 or more", d)
+		}
+		s.minHealthyTime = d
+		s.setWaitOption("WithMinHealthyTime")
+		return nil
+	}}
+}
+
+// setWaitOption records that an option was given which only the functions that wait accept.
+func (s *settings) setWaitOption(name string) {
+	s.waitOption = name
+	s.lookOption = name
 }
 
 // WithConcurrency sets how many servers or nodes are asked at the same time. n must be at least 1. The default is DefaultConcurrency.

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
+	"sync"
 
 	"github.com/nomad-go/nomad"
 )
@@ -37,28 +37,7 @@ func (s *settings) probe(ctx context.Context, obs observation, opts probeOptions
 	// are sent even if the member list was refused, because most of them need no token.
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	if !obs.askedForLeader {
-		obs.setLeader(requestLeader(ctx, obs.client))
-	}
-	if opts.checksCertificate {
-		obs.certificate = requestCertificate(ctx, obs.client)
-	}
-	if opts.waitsForHealth {
-		obs.health, obs.healthErr = requestHealth(ctx, obs.client)
-		if obs.health.OK() && obs.knowsLeader == No { // A leader was elected in the meantime.
-			obs.setLeader(requestLeader(ctx, obs.client))
-		}
-	}
-	if s.self {
-		obs.self, obs.detailErr = obs.client.Agent.Self(ctx)
-	}
-	switch {
-	case opts.waitsForHealth && obs.healthErr != nil:
-		obs.detailErr = obs.healthErr
-	case !opts.waitsForHealth && obs.knowsLeader == Yes && obs.self == nil:
-		// Without Self, only the health response distinguishes a client agent from a server.
-		obs.health, obs.healthErr = requestHealth(ctx, obs.client)
-	}
+	obs = s.requestDetails(ctx, obs, opts)
 
 	switch {
 	case obs.health != nil:
@@ -67,6 +46,43 @@ func (s *settings) probe(ctx context.Context, obs observation, opts probeOptions
 		obs.isServer = obs.self.Member.Name != ""
 	default:
 		obs.isServer = true
+	}
+	return obs
+}
+
+// requestDetails adds an agent's leader, certificate, health and configuration to obs, as far as they
+// are wanted. The requests are sent concurrently, so that a slow one cannot use up the time of the
+// others. Without a leader, the health check is always slow.
+func (s *settings) requestDetails(ctx context.Context, obs observation, opts probeOptions) observation {
+	client := obs.client
+	var requests sync.WaitGroup
+	if opts.checksCertificate {
+		requests.Go(func() { obs.certificate = requestCertificate(ctx, client) })
+	}
+	if opts.waitsForHealth {
+		requests.Go(func() { obs.health, obs.healthErr = requestHealth(ctx, client) })
+	}
+	if s.self {
+		requests.Go(func() { obs.self, obs.detailErr = client.Agent.Self(ctx) })
+	}
+	if !obs.askedForLeader {
+		obs.setLeader(requestLeader(ctx, client))
+	}
+	// Without Self, only the health response distinguishes a client agent from a server.
+	needsRole := !opts.waitsForHealth && obs.knowsLeader == Yes
+	if needsRole && !s.self {
+		obs.health, obs.healthErr = requestHealth(ctx, client)
+	}
+	requests.Wait()
+
+	switch {
+	case needsRole && s.self && obs.self == nil:
+		obs.health, obs.healthErr = requestHealth(ctx, client)
+	case opts.waitsForHealth && obs.healthErr != nil:
+		obs.detailErr = obs.healthErr
+	case opts.waitsForHealth && obs.health.OK() && obs.knowsLeader == No:
+		// A leader was elected in the meantime.
+		obs.setLeader(requestLeader(ctx, client))
 	}
 	return obs
 }
@@ -115,7 +131,7 @@ func isRPCAddress(text string) bool {
 // that of a certificate authority which expires earlier. It returns nil if the agent does not use
 // TLS.
 func requestCertificate(ctx context.Context, client *nomad.Client) *x509.Certificate {
-	if !strings.HasPrefix(client.Address(), "https:") {
+	if !isHTTPS(client.Address()) {
 		return nil
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, client.Address()+"/v1/status/leader?stale", nil)

@@ -114,7 +114,7 @@ func (s serverState) whyNotChecked() error {
 	case s.isOtherAgent():
 		return explainedError{"another agent responds at its address", whyNoView(s.member, s.obs, s.pool)}
 	case !s.isRunning():
-		return explainedError{shortReason(s.obs.err), s.obs.err}
+		return explainedError{shortReason(explainName(s.obs.err, nomad.RoleServer, s.member.Region())), s.obs.err}
 	case s.obs.proxyErr != nil:
 		return s.obs.proxyErr
 	case s.obs.healthErr != nil:
@@ -273,13 +273,26 @@ func (s serverState) leftProblem() string {
 	})
 	remove := "remove it with nomad server force-leave -prune"
 	if len(stillListing) < len(sources) {
-		agent := stillListing[0]
-		remove += fmt.Sprintf(" -address=%s %s, because %s still lists it", agent.address, show.Line(s.member.Name), agent.label())
+		remove += s.removalTarget(stillListing[0])
 	}
 	if isTimeout(s.obs.err) && s.responds() == No {
 		return "left, and does not respond at " + s.obs.address + ": restart it, or " + remove
 	}
 	return "left: start it, or " + remove
+}
+
+// removalTarget continues the advice to remove a server that only some agents still list. The command
+// has to reach such an agent, so the advice names no address that may belong to a load balancer.
+func (s serverState) removalTarget(agent observation) string {
+	name := show.Line(s.member.Name)
+	lister := show.Message(agent.name(), 100)
+	own := s.snap.direct[agent.name()]
+	for _, m := range s.pool {
+		if m.Name == agent.name() && own.isAtOwnAddress(m) {
+			return fmt.Sprintf(" -address=%s %s, because %s still lists it", own.address, name, lister)
+		}
+	}
+	return fmt.Sprintf(" %s, sent directly to %s, because that server still lists it", name, lister)
 }
 
 // raftProblem returns what the leader's reports show to be wrong with the server or leave in doubt,

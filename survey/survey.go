@@ -43,7 +43,7 @@ import (
 // Run guesses the address of each server as [WithAddress] describes. It sends the Client's ACL token, the password of WithBasicAuth and the
 // headers of WithHeader only to an address that has answered a request without them as Nomad does. For any other program at the address,
 // Server.Err is ErrInvalidResponse. This check prevents accidents, but it does not stop a host that imitates Nomad, and anyone who can join
-// the gossip pool can add an address. If the Client's address uses http, the secrets are also sent unencrypted. To protect them, use https
+// the gossip pool can add an address. If the Client's address uses http, the secrets can also be sent unencrypted. To protect them, use https
 // or a token that only has node:read. With https, the certificates must be valid as [HTTPSAddress] describes. A Client whose own address is
 // a unix socket cannot reach other servers, and each Server.Err says so.
 //

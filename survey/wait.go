@@ -22,14 +22,19 @@ const checkInterval = 2 * time.Second
 // itself healthy, sees the others alive in the gossip pool, and has a valid certificate. An empty
 // region stands for all regions. Use [WithOnWait] to log why it is waiting.
 //
+// For a rolling restart, pass [WithAllServersChecked], and [WithMinHealthyTime] with about 30 s.
+// Without the first, a server that cannot be reached at its own address counts on its leader's report
+// alone, which does not show a wrong gossip key or a server that cannot open connections. Without the
+// second, a server that keeps crashing passes between two crashes.
+//
 // The Client can have the address of a server, of a client agent or of a load balancer. If it has
 // several addresses, each of them must respond. The addresses of the other servers are guessed as
-// [WithAddress] describes. A server that cannot be reached at its own address counts on its leader's
-// report alone, which does not show a wrong gossip key or a server that cannot open connections. To
-// find out whether that happened, use [LookUntilSafeToStop] and RegionServer.NotChecked.
+// [WithAddress] describes.
 //
-// No check can see a firewall that blocks new connections but lets open ones continue. A full disk
-// only shows when something is written, which Nomad itself does once a minute.
+// No check can see a firewall that blocks new connections but lets open ones continue, or that blocks
+// RPC only between followers. A full disk only shows when something is written, which Nomad itself
+// does once a minute. A server has caught up once it has stored the log, which in a large cluster is
+// some time before it has applied it.
 //
 // Give the context a deadline, because a region of one or two servers never has one to spare. When
 // the context ends, the error wraps the context's error and the last reason for waiting. It fails
@@ -93,6 +98,8 @@ func (s *settings) wait(ctx context.Context, agents []*nomad.Client) (*Cluster, 
 			s.onWait(reason)
 		}
 	}
+	period := healthyPeriod{settings: s}
+	defer period.end()
 	for ctx.Err() == nil {
 		cluster, reason := s.check(ctx, agents)
 		if ctx.Err() != nil && lastReason != nil {
@@ -101,10 +108,12 @@ func (s *settings) wait(ctx context.Context, agents []*nomad.Client) (*Cluster, 
 		if cluster != nil {
 			lastCluster = cluster
 		}
-		lastReason = reason
 		if ctx.Err() != nil {
+			lastReason = reason
 			break
 		}
+		reason = period.update(ctx, cluster, reason)
+		lastReason = reason
 		if reason == nil {
 			return cluster, nil
 		}
@@ -119,14 +128,14 @@ func (s *settings) wait(ctx context.Context, agents []*nomad.Client) (*Cluster, 
 		if !isPermanent {
 			report(reason)
 		}
-		sleep(ctx, checkInterval)
+		sleep(ctx, period.pause())
 	}
 
 	if lastReason == nil {
 		lastReason = errors.New("the first check did not finish")
 	}
 	report(lastReason)
-	return lastCluster, waitEndedError(ctx, lastReason)
+	return lastCluster, waitEndedError(ctx, period.explain(lastReason))
 }
 
 // check looks at the cluster once, and returns why no server may be stopped, or nil if one may. The
@@ -134,7 +143,11 @@ func (s *settings) wait(ctx context.Context, agents []*nomad.Client) (*Cluster, 
 func (s *settings) check(ctx context.Context, agents []*nomad.Client) (*Cluster, error) {
 	cluster, err := s.look(ctx, agents)
 	if cluster != nil {
-		return cluster, cluster.MayStop()
+		reason := cluster.MayStop()
+		if reason == nil && s.allChecked {
+			reason = cluster.requireAllChecked()
+		}
+		return cluster, reason
 	}
 	if !acltoken.IsRefused(err) {
 		return nil, err

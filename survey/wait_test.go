@@ -116,7 +116,7 @@ func TestWaitFailsEarly(t *testing.T) {
 		client := cluster.Client("server-1")
 		assert.ErrorIs(t, survey.WaitUntilSafeToStop(t.Context(), client, "mars"), nomad.ErrNotFound)
 		assert.ErrorIs(t, survey.WaitUntilSafeToStop(t.Context(), nil, "global"), nomad.ErrInvalidArgument)
-		for _, opt := range []survey.Option{{}, survey.WithRegions("eu"), survey.WithPatience(0), survey.WithOnWait(nil)} {
+		for _, opt := range []survey.Option{{}, survey.WithRegions("eu"), survey.WithPatience(0), survey.WithOnWait(nil), survey.WithMinHealthyTime(-1)} {
 			assert.ErrorIs(t, survey.WaitUntilSafeToStop(t.Context(), client, "global", opt), nomad.ErrInvalidArgument)
 		}
 	})
@@ -201,4 +201,62 @@ func TestWaitWithLoadBalancerOnTheServer(t *testing.T) {
 		assert.ErrorContains(t, err, "s3.global reports itself unhealthy")
 		assert.False(t, network.contacted["http://10.0.0.3:80"])
 	})
+}
+
+// TestWaitUntilAllServersAreChecked has a server that only its leader can reach for a while.
+func TestWaitUntilAllServersAreChecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := cluster.Client("server-1")
+		cluster.Agent("server-3").Inject(nomadtest.Status(404, "no route"), nomadtest.For(2*time.Minute))
+		_, _, err := waitFor(t, time.Minute, client, urls(cluster))
+		require.NoError(t, err, "by default the leader's report is enough")
+
+		_, _, err = waitFor(t, time.Minute, client, urls(cluster), survey.WithAllServersChecked())
+		require.ErrorIs(t, err, survey.ErrNotChecked)
+		assert.ErrorContains(t, err, "timed out: server-3.global was not checked at "+cluster.URL("server-3")+": the response is not from")
+		assert.ErrorContains(t, err, "survey.WithPort")
+		assert.ErrorContains(t, err, "leave out survey.WithAllServersChecked")
+
+		_, _, err = waitFor(t, time.Hour, client, urls(cluster), survey.WithAllServersChecked())
+		assert.NoError(t, err)
+	})
+}
+
+func TestMinHealthyTime(t *testing.T) {
+	const minimum = 30 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := cluster.Client("server-1")
+		reasons, took, err := waitFor(t, time.Hour, client, urls(cluster), survey.WithMinHealthyTime(minimum))
+		require.NoError(t, err)
+		assert.GreaterOrEqual(t, took, minimum)
+		assert.Less(t, took, minimum+5*time.Second)
+		assert.Equal(t, []string{"the servers are healthy, but must stay so for 30s"}, reasons)
+
+		// Only a check shows this failure, because the server keeps naming its leader.
+		time.AfterFunc(20*time.Second, func() {
+			cluster.Agent("server-3").Inject(unhealthy, nomadtest.On("health"), nomadtest.For(10*time.Second))
+		})
+		_, took, err = waitFor(t, time.Hour, client, urls(cluster), survey.WithMinHealthyTime(minimum))
+		require.NoError(t, err)
+		assert.GreaterOrEqual(t, took, 30*time.Second+minimum)
+	})
+}
+
+// TestServerThatKeepsCrashing includes a server that is back before the next check begins.
+func TestServerThatKeepsCrashing(t *testing.T) {
+	for _, downtime := range []time.Duration{300 * time.Millisecond, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			agent := cluster.Agent("server-3")
+			for crash := 20 * time.Second; crash < 5*time.Minute; crash += 20 * time.Second {
+				defer time.AfterFunc(crash, agent.Stop).Stop()
+				defer time.AfterFunc(crash+downtime, agent.Start).Stop()
+			}
+			_, _, err := waitFor(t, 5*time.Minute, cluster.Client("server-1"), urls(cluster), survey.WithMinHealthyTime(30*time.Second))
+			require.ErrorIs(t, err, context.DeadlineExceeded, downtime)
+			assert.ErrorContains(t, err, "server-3.global")
+		})
+	}
 }

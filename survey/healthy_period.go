@@ -1,0 +1,138 @@
+package survey
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/nomad-go/nomad/internal/show"
+)
+
+// heartbeatInterval is the pause between two requests to each server during a healthy period. It is
+// shorter than the time that a server needs to start and hear from its leader.
+const heartbeatInterval = 200 * time.Millisecond
+
+// errTooEarly is wrapped by the reason for waiting while the minimum healthy time has not passed.
+var errTooEarly = errors.New("the minimum healthy time has not passed")
+
+// A healthyPeriod implements WithMinHealthyTime. It tracks for how long the checks of one wait have
+// passed without a failure.
+type healthyPeriod struct {
+	*settings
+	since       time.Time  // since is the end of the period's first check.
+	heartbeat   *heartbeat // heartbeat is nil unless a period is in progress.
+	lastFailure error      // lastFailure says why the previous period has ended.
+}
+
+// update takes the result of a check, and returns why the wait must go on, or nil if it is over.
+// failure is nil if the check has passed.
+func (p *healthyPeriod) update(ctx context.Context, cluster *Cluster, failure error) error {
+	if p.minHealthyTime == 0 {
+		return failure
+	}
+	if p.heartbeat != nil {
+		if failure == nil {
+			failure = p.heartbeat.failure()
+		}
+		if failure != nil {
+			p.end()
+			p.lastFailure = failure
+		}
+	}
+	if failure != nil {
+		return failure
+	}
+
+	if p.heartbeat == nil {
+		p.since = time.Now()
+		p.heartbeat = p.startHeartbeat(ctx, cluster)
+	}
+	if time.Since(p.since) < p.minHealthyTime {
+		return explainedError{fmt.Sprintf("the servers are healthy, but must stay so for %v", p.minHealthyTime), errTooEarly}
+	}
+	return nil
+}
+
+// pause returns how long to wait before the next check.
+func (p *healthyPeriod) pause() time.Duration {
+	if p.heartbeat == nil {
+		return checkInterval
+	}
+	return min(checkInterval, p.minHealthyTime-time.Since(p.since))
+}
+
+// explain returns the final reason of a wait that did not succeed. If the wait has ended between two
+// failures, it adds the earlier one, which names the server at fault.
+func (p *healthyPeriod) explain(reason error) error {
+	if p.lastFailure == nil || !errors.Is(reason, errTooEarly) {
+		return reason
+	}
+	return fmt.Errorf("%w; the last failure was: %w", reason, p.lastFailure)
+}
+
+// end ends the period that is in progress, if there is one.
+func (p *healthyPeriod) end() {
+	if p.heartbeat != nil {
+		p.heartbeat.stop()
+		p.heartbeat = nil
+	}
+}
+
+// A heartbeat asks servers for their leader in the background until one of them fails. The checks
+// alone would miss a server that crashes and is restarted within seconds, and so does its leader.
+type heartbeat struct {
+	ctx     context.Context // The cause of ctx is the first failure.
+	cancel  context.CancelCauseFunc
+	running sync.WaitGroup
+}
+
+// startHeartbeat starts a heartbeat for the servers that have named a leader at their own addresses.
+func (s *settings) startHeartbeat(ctx context.Context, cluster *Cluster) *heartbeat {
+	var servers []observation
+	for _, m := range cluster.Report.Members {
+		obs := cluster.snapshot.direct[m.Name]
+		if obs.isFrom(m) && obs.proxyErr == nil && obs.knowsLeader == Yes {
+			servers = append(servers, obs)
+		}
+	}
+	h := new(heartbeat)
+	h.ctx, h.cancel = context.WithCancelCause(ctx)
+	h.running.Go(func() {
+		for h.ctx.Err() == nil {
+			concurrently(len(servers), s.concurrency, func(i int) {
+				if err := s.confirmLeader(h.ctx, servers[i]); err != nil {
+					h.cancel(err)
+				}
+			})
+			sleep(h.ctx, heartbeatInterval)
+		}
+	})
+	return h
+}
+
+// failure returns what has ended the heartbeat, or nil if it is still running.
+func (h *heartbeat) failure() error { return context.Cause(h.ctx) }
+
+// stop ends the heartbeat, and waits for its requests.
+func (h *heartbeat) stop() {
+	h.cancel(nil)
+	h.running.Wait()
+}
+
+// confirmLeader returns an error unless a server still responds, and names the same leader as in obs.
+func (s *settings) confirmLeader(ctx context.Context, obs observation) error {
+	ctx, cancel := context.WithTimeout(ctx, s.gracePeriod())
+	defer cancel()
+	leader, err := retryOnce(ctx, func() (string, error) { return requestLeader(ctx, obs.client) })
+	// The request's error is not wrapped, because a failure that is over says nothing about the next
+	// check, and must not be taken for a permanent one.
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s stopped responding, and may have been restarted: %s", obs.label(), shortReason(err))
+	case leader != obs.leader:
+		return fmt.Errorf("%s lost contact with its leader at %s", obs.label(), show.Line(obs.leader))
+	}
+	return nil
+}
