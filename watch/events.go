@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 )
 
 // Events follows Nomad's event stream, which reports changes to jobs, allocations, nodes and other
@@ -86,8 +87,8 @@ const (
 	catchUpWait = 30 * time.Second
 
 	// refusalWait is how long a failure must last before it replaces a temporary one as the reason of an outage. A server that has just
-	// started refuses valid tokens for some seconds.
-	refusalWait = 3 * time.Second
+	// started refuses valid tokens for that long.
+	refusalWait = acltoken.WarmUp
 )
 
 // An eventWatch implements Events. It opens a new stream whenever the previous one ends, and

@@ -6,9 +6,14 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"time"
 
 	"github.com/nomad-go/nomad"
 )
+
+// WarmUp is how long a server that has just started can refuse valid ACL tokens, because it knows
+// them only after it has replayed its Raft log.
+const WarmUp = 10 * time.Second
 
 // IsUnknown reports whether the region of a client was seen not to know the client's token. It is for a token that has node:read where it is known.
 //

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // bundleOptions holds the flags of nomadops bundle.
@@ -78,7 +79,9 @@ func runBundle(ctx context.Context, opts bundleOptions, conn *connection, out *p
 	if err != nil {
 		return err
 	}
-	cluster, err := lookForServers(ctx, conn, opts.serverIDs)
+	cluster, err := warmUp(ctx, conn, out, func() (*survey.Cluster, error) {
+		return lookForServers(ctx, conn, opts.serverIDs)
+	})
 	if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ type bundler struct {
 
 // collect writes all files to the archive, records them in the manifest, and writes the manifest last.
 func (b *bundler) collect(ctx context.Context, m *manifest) error {
-	routes, err := b.selectAgents(ctx)
+	routes, err := warmUp(ctx, b.conn, b.out, func() ([]route, error) { return b.selectAgents(ctx) })
 	if err != nil {
 		return err
 	}

@@ -14,9 +14,6 @@ import (
 	"github.com/nomad-go/nomad/internal/environment"
 )
 
-// tokenWarmUp is how long an agent that has just started usually refuses valid ACL tokens.
-const tokenWarmUp = 2 * time.Second
-
 // commonOptions holds the flags that all subcommands have.
 type commonOptions struct {
 	timeout time.Duration
@@ -143,14 +140,7 @@ func newCommand(prog *program, sub subcommand) *cli.Command {
 			return err
 		}
 		defer conn.close()
-
-		err = sub.run(ctx, conn, out)
-		if errors.Is(err, nomad.ErrPermissionDenied) && conn.token != "" {
-			// The agent may have just started, so the token gets a second chance.
-			sleep(ctx, tokenWarmUp)
-			err = sub.run(ctx, conn, out)
-		}
-		return err
+		return sub.run(ctx, conn, out)
 	}
 
 	title, text := manualSection(sub.name)

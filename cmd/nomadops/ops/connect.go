@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/environment"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -23,6 +24,10 @@ type connection struct {
 
 	timeout time.Duration
 	token   string
+
+	// warmUp is how long a step is repeated while the token is refused. It is 0 without a token, and
+	// for a subcommand that repeats its work anyway.
+	warmUp time.Duration
 
 	// region is the value of -region, which requests are sent to by default. onlyRegions lists the
 	// regions that the subcommand covers, and is empty if it covers all of them.
@@ -50,6 +55,9 @@ func connect(opts commonOptions, prog *program, out *printer) (*connection, erro
 		port:    opts.port,
 		https:   opts.https,
 		secrets: opts.headers.secrets(),
+	}
+	if conn.token != "" {
+		conn.warmUp = min(acltoken.WarmUp, opts.timeout)
 	}
 	if conn.region != "" && !prog.isFormer() {
 		conn.onlyRegions = []string{conn.region}

@@ -86,6 +86,9 @@ type diffResult struct {
 }
 
 func runDiff(ctx context.Context, opts diffOptions, conn *connection, out *printer) error {
+	if opts.every > 0 {
+		conn.warmUp = 0
+	}
 	return repeat(ctx, opts.every, out, func() error { return diffOnce(ctx, opts, conn, out) })
 }
 
@@ -101,7 +104,7 @@ func diffOnce(ctx context.Context, opts diffOptions, conn *connection, out *prin
 	if opts.comparesConfigs() {
 		options = append(options, survey.WithSelf())
 	}
-	cluster, err := conn.look(ctx, options...)
+	cluster, err := warmUp(ctx, conn, out, func() (*survey.Cluster, error) { return conn.look(ctx, options...) })
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func TestAddresses(t *testing.T) {
 	assert.Zero(t, got.code, got.out)
 	matches(t, got.out, `^the same view of the cluster from 2 servers\n2 of 2 servers compared, 0 settings differ$`)
 
-	got = runAs(t, "nomadops", "diff", "-address", cluster.URL("server-1")+",http://[::1]:1")
+	got = runAs(t, "nomadops", "diff", "-address", cluster.URL("server-1")+","+refusingAddress(t))
 	matches(t, got.out, "^server-2.global: cannot be queried") // an agent that is down elsewhere does not stand for it
 	cluster.Agent("server-2").Stop()
 	matches(t, run(t, cluster.Agent("server-1"), "diff").out, `^server-2.global: failed$`)

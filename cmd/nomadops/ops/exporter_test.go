@@ -289,3 +289,18 @@ func TestMetricsOfASlowAgent(t *testing.T) {
 		})
 	})
 }
+
+// TestStatisticsWithoutQuorum has a surviving server whose health check takes longer than the exporter
+// waits.
+func TestStatisticsWithoutQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.RealDelays())
+		cluster.Agent("server-1").Stop()
+		cluster.Agent("server-2").Stop()
+		time.Sleep(time.Minute)
+		got := run(t, cluster.Agent("server-3"), "exporter", "-once")
+		for _, metric := range []string{"commit_index", "last_log_index", "last_contact_seconds"} {
+			assert.Contains(t, got.out, "nomad_server_"+metric+`{region="global",server="server-3.global"}`)
+		}
+	})
+}

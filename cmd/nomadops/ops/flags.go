@@ -163,6 +163,16 @@ func (f *flagSet) exclusive(a, b cli.Flag) {
 	})
 }
 
+// requires makes it an error to give a flag without the other one.
+func (f *flagSet) requires(flag, other cli.Flag) {
+	f.afterParse(func() error {
+		if flag.IsSet() && !other.IsSet() {
+			return fmt.Errorf("-%s requires -%s", flag.Names()[0], other.Names()[0])
+		}
+		return nil
+	})
+}
+
 // warnUnused records a warning for each of the flags that was given. The argument when completes the
 // sentence "-flag has no effect". An unused flag is not an error, so that old scripts keep working.
 func (f *flagSet) warnUnused(when string, flags ...cli.Flag) {

@@ -17,6 +17,9 @@ type formerProgram struct {
 	// alwaysReplaces is set if args contains -f, so that diff does not warn about a flag that the
 	// user has not typed.
 	alwaysReplaces bool
+
+	// alwaysSelf is set if args contains -self, so that logs does not warn about that flag either.
+	alwaysSelf bool
 }
 
 // former lists the former programs by name. All of them cover every region, even if -region or
@@ -27,7 +30,7 @@ var former = map[string]formerProgram{
 	"drift":             {args: []string{"diff", "-only", "configuration", "-f"}, alwaysReplaces: true},
 	"exporter":          {args: []string{"exporter"}},
 	"health":            {args: []string{"status", "-self"}},
-	"logs":              {args: []string{"logs", "-self"}},
+	"logs":              {args: []string{"logs", "-self"}, alwaysSelf: true},
 	"members":           {args: []string{"status"}, gossipOnly: true, ignoresLeftServers: true},
 	"profile":           {args: []string{"profile"}},
 	"rotate-gossip-key": {args: []string{"rotate-key"}},

@@ -64,7 +64,7 @@ func runJoin(ctx context.Context, opts joinOptions, conn *connection, out *print
 	defer cancel()
 	var last *joinResult
 	for {
-		result, err := j.attempt(joinCtx)
+		result, err := warmUp(joinCtx, conn, out, func() (*joinResult, error) { return j.attempt(joinCtx) })
 		timedOut := joinCtx.Err() != nil
 		switch {
 		case ctx.Err() != nil:

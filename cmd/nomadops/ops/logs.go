@@ -34,10 +34,12 @@ type logsOptions struct {
 	// even as -since 0.
 	since    time.Time
 	hasSince bool
+
+	former formerProgram
 }
 
 func newLogsCommand(prog *program) *cli.Command {
-	var opts logsOptions
+	opts := logsOptions{former: prog.former}
 	return newCommand(prog, subcommand{
 		name:           "logs",
 		defaultTimeout: 30 * time.Second,
@@ -68,12 +70,12 @@ func (opts *logsOptions) bindFlags(f *flagSet, common commonFlags) {
 		Usage:       "stop after this `number` of entries: the latest of -since, then new ones",
 		Destination: &opts.count,
 	})
-	f.bool(&opts.self, "self", "follow only the agent at -address")
+	self := f.bool(&opts.self, "self", "follow only the agent at -address")
 	agent := f.list(&opts.agents, "agent", "follow the agent at this `address`; can be repeated")
 	server := f.list(&opts.serverIDs, serverIDFlag, "follow the server with this `name`, or leader; can be repeated")
 	node := f.list(&opts.nodeIDs, nodeIDFlag,
 		"follow the client agent with this name or node `ID`, or the beginning of an\nID; can be repeated")
-	f.choice(&opts.color, "color", "auto", []string{"auto", "always", "never"},
+	color := f.choice(&opts.color, "color", "auto", []string{"auto", "always", "never"},
 		"`when` to use colors: always, never, or auto for a terminal unless\nNO_COLOR is set")
 
 	f.exclusive(agent, server)
@@ -83,6 +85,13 @@ func (opts *logsOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.exclusive(common.demo, node)
 	f.afterParse(func() error {
 		opts.hasSince = since.IsSet()
+		if opts.json {
+			f.warnUnused("with -json", color)
+		}
+		selectsAgents := agent.IsSet() || server.IsSet() || node.IsSet()
+		if selectsAgents && !opts.former.alwaysSelf {
+			f.warnUnused("with -agent, -server-id or -node-id", self)
+		}
 		return nil
 	})
 }
@@ -99,7 +108,7 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 	defer stop()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	routes, err := logRoutes(ctx, opts, conn)
+	routes, err := warmUp(ctx, conn, out, func() ([]route, error) { return logRoutes(ctx, opts, conn) })
 	if err != nil {
 		return err
 	}

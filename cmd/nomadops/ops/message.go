@@ -11,6 +11,7 @@ import (
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/transport"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // explain returns an error as one line for an operator. A failed request is shown as the address of
@@ -88,6 +89,8 @@ func adviceFor(err error) string {
 			"in the certificate, such as server.<region>.nomad"
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return reason + "; set -ca-cert or NOMAD_CACERT"
+	case errors.Is(err, survey.ErrNotChecked):
+		return "if an address is wrong, " + addressAdvice + "; to rely on the leader's report instead, leave out -all-checked"
 	case errors.Is(err, nomad.ErrStreamEnded):
 		return "the agent stopped, or the connection was lost"
 	case errors.Is(err, nomad.ErrResponseTooLarge):

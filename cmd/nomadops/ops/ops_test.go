@@ -84,6 +84,26 @@ func process(t *testing.T, name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
+// refusingAddress returns an address on loopback that refuses connections. Its IP address differs from
+// that of the agents of nomadtest, so that it cannot be taken for one of them.
+func refusingAddress(t *testing.T) string {
+	t.Helper()
+	listener, err := net.Listen("tcp", "[::1]:0")
+	if err != nil {
+		listener, err = net.Listen("tcp", "127.0.0.2:0")
+	}
+	if err != nil {
+		t.Skip("this machine has only one loopback address")
+	}
+	t.Cleanup(func() { listener.Close() })
+	// The local port of an open connection belongs to this test, and nothing listens on it.
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: listener.Addr().(*net.TCPAddr).IP}}
+	conn, err := dialer.Dial("tcp", listener.Addr().String())
+	require.NoError(t, err)
+	t.Cleanup(func() { conn.Close() })
+	return "http://" + conn.LocalAddr().String()
+}
+
 // matches checks that a text matches regular expressions, in which ^ and $ are the ends of lines.
 func matches(t *testing.T, text string, patterns ...string) {
 	t.Helper()
@@ -187,7 +207,7 @@ func TestOtherAgents(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(4))
 	cluster.Partition("server-3")
 	cluster.Agent("server-1").Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("members")) // It has just started.
-	addresses := "http://[::1]:1, " + cluster.URL("server-1") + ", " + cluster.URL("server-3") + "," + cluster.URL("server-2")
+	addresses := refusingAddress(t) + ", " + cluster.URL("server-1") + ", " + cluster.URL("server-3") + "," + cluster.URL("server-2")
 	t.Setenv("NOMAD_ADDR", "a flag wins over a variable that cannot be used")
 	matches(t, runAs(t, "nomadops", "status", "-address", addresses).out, `^global: server-\d leads.*; 3 of 4 servers alive$`)
 	matches(t, runAs(t, "nomadops", "status").log, "want http://host:port")

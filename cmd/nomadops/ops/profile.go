@@ -68,7 +68,7 @@ func (opts *profileOptions) isRecording() bool {
 }
 
 func runProfile(ctx context.Context, opts profileOptions, conn *connection, out *printer) error {
-	agent, err := profileRoute(ctx, opts, conn)
+	agent, err := warmUp(ctx, conn, out, func() (route, error) { return profileRoute(ctx, opts, conn) })
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func runProfile(ctx context.Context, opts profileOptions, conn *connection, out 
 	var size int64
 	requestFailed := false
 	err = out.createFile(path, opts.replace, func(w io.Writer) error {
-		profile, err := requestProfile(ctx, opts, agent, out)
+		profile, err := requestProfile(ctx, opts, conn, agent, out)
 		if err != nil {
 			requestFailed = ctx.Err() == nil
 			return err
@@ -115,7 +115,7 @@ func runProfile(ctx context.Context, opts profileOptions, conn *connection, out 
 }
 
 // requestProfile asks an agent for the profile, and waits until the agent begins to send it.
-func requestProfile(ctx context.Context, opts profileOptions, agent route, out *printer) (io.ReadCloser, error) {
+func requestProfile(ctx context.Context, opts profileOptions, conn *connection, agent route, out *printer) (io.ReadCloser, error) {
 	request := nomad.ProfileOptions{Type: nomad.ProfileType(opts.profileType), Target: agent.target}
 	if opts.profileType == "cpu" {
 		request.Type = nomad.ProfileCPU
@@ -124,8 +124,11 @@ func requestProfile(ctx context.Context, opts profileOptions, agent route, out *
 		request.Duration = opts.duration
 		out.note("profiling %s for %v", agent.name, opts.duration)
 	}
-	started := time.Now()
-	profile, err := agent.client.Agent.Profile(ctx, request)
+	var started time.Time
+	profile, err := warmUp(ctx, conn, out, func() (io.ReadCloser, error) {
+		started = time.Now()
+		return agent.client.Agent.Profile(ctx, request)
+	})
 	if remaining := request.Duration - time.Since(started); ctx.Err() != nil && remaining > 0 {
 		out.note("%s keeps profiling for another %v, and refuses a new profile until then",
 			agent.name, remaining.Round(time.Second))

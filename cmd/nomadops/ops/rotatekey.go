@@ -58,7 +58,9 @@ func runRotateKey(ctx context.Context, opts rotateKeyOptions, conn *connection, 
 	if opts.demo {
 		conn.demo.Agent("server-3").Start()
 	}
-	cluster, err := conn.quickLook(ctx, everyServer, allRegions())
+	cluster, err := warmUp(ctx, conn, out, func() (*survey.Cluster, error) {
+		return conn.quickLook(ctx, everyServer, allRegions())
+	})
 	if err != nil {
 		return err
 	}
@@ -67,7 +69,7 @@ func runRotateKey(ctx context.Context, opts rotateKeyOptions, conn *connection, 
 		out.note("%s", line)
 	}
 
-	r := &rotation{client: conn.clientFor(cluster, ""), key: key, keyFile: opts.keyFile}
+	r := &rotation{cluster: cluster, client: conn.clientFor(cluster, ""), key: key, keyFile: opts.keyFile}
 	for _, step := range r.steps(opts) {
 		result := "done"
 		detail, err := r.run(ctx, step)
@@ -126,8 +128,9 @@ func readGossipKey(path string) (nomad.Secret, error) {
 
 // A rotation replaces the gossip key of all servers.
 type rotation struct {
-	client *nomad.Client
-	key    nomad.Secret
+	cluster *survey.Cluster
+	client  *nomad.Client
+	key     nomad.Secret
 
 	// keyFile is the file from which a second run can read the key. It is empty until a random key
 	// has been saved.
@@ -172,9 +175,8 @@ func (r *rotation) run(ctx context.Context, step rotationStep) (detail string, e
 	for member := range members.All() {
 		// A server that has left counts too, because Nomad also gives that status to a dead server.
 		if member.Status != nomad.StatusAlive {
-			return "", fmt.Errorf("%w: %s would miss the change, because its status is %s; start it, or "+
-				"remove it with nomad server force-leave -prune -address=%s %s",
-				errNotReady, member.Name, member.Status, r.client.Address(), member.Name)
+			return "", fmt.Errorf("%w: %s would miss the change, because its status is %s; start it, or remove it with %s",
+				errNotReady, member.Name, member.Status, r.removalCommand(member.Name, members))
 		}
 	}
 	keyring, err := r.client.Agent.ListKeys(ctx)
@@ -182,6 +184,19 @@ func (r *rotation) run(ctx context.Context, step rotationStep) (detail string, e
 		return "", err
 	}
 	return step.run(ctx, keyring)
+}
+
+// removalCommand returns the command that removes a server from a list of members. It has to reach
+// the server that sent the list, so it does not name the address of the rotation's client, which may
+// belong to a load balancer.
+func (r *rotation) removalCommand(name string, members *nomad.Members) string {
+	lister := members.ServerName + "." + members.ServerRegion
+	for _, server := range allServers(r.cluster) {
+		if server.Member.Name == lister && server.NotChecked == nil {
+			return "nomad server force-leave -prune -address=" + server.Address + " " + name
+		}
+	}
+	return "nomad server force-leave -prune " + name + ", sent directly to " + lister
 }
 
 func (r *rotation) check(_ context.Context, keyring *nomad.Keyring) (string, error) {

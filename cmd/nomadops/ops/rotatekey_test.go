@@ -1,6 +1,9 @@
 package ops
 
 import (
+	"net/http"
+	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,6 +46,26 @@ func TestRotationWithoutADeadServer(t *testing.T) {
 	got := run(t, cluster.Agent("server-1"), "rotate-key", "-out", filepath.Join(t.TempDir(), "key"))
 	assert.Equal(t, 1, got.code)
 	matches(t, got.out, `^check +failed +not ready: server-3.global would miss the change, because its status is left; start it, or remove it`)
+}
+
+// TestRemovalAdviceOfRotation reaches the cluster through a proxy, whose address the advice must not name.
+func TestRemovalAdviceOfRotation(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.GossipKey(randomGossipKey()))
+	cluster.Agent("server-3").Leave()
+	proxy := httptest.NewServer(cluster.Agent("server-1"))
+	defer proxy.Close()
+	own, err := url.Parse(cluster.URL("server-1"))
+	require.NoError(t, err)
+	args := []string{"rotate-key", "-out", filepath.Join(t.TempDir(), "key"), "-address", proxy.URL, "-port"}
+	got := runAs(t, "nomadops", append(args, own.Port())...)
+	assert.Contains(t, got.out, "force-leave -prune -address="+own.String()+" server-3.global")
+
+	stranger := httptest.NewServer(http.NotFoundHandler())
+	defer stranger.Close()
+	other, err := url.Parse(stranger.URL)
+	require.NoError(t, err)
+	got = runAs(t, "nomadops", append(args, other.Port())...)
+	assert.Contains(t, got.out, "force-leave -prune server-3.global, sent directly to server-1.global")
 }
 
 // TestFingerprint has the digits that base64 -d key | sha256sum prints.

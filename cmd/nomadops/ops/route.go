@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -147,19 +148,14 @@ func (r *route) toAgentClock(ctx context.Context, local time.Time) time.Time {
 
 // Monitor implements watch.StoredLogAgent. It is called for every reconnection, so this is where a
 // forwarded route becomes a direct one when the server has come back.
-func (r *route) Monitor(ctx context.Context, opts nomad.MonitorOptions) (log *nomad.LogStream, err error) {
+func (r *route) Monitor(ctx context.Context, opts nomad.MonitorOptions) (*nomad.LogStream, error) {
 	if r.findServer != nil {
 		r.retryDirect(ctx)
 	}
 	opts.Target = r.target
-	// An agent that has just started refuses valid tokens, so a refusal is retried for 5 s.
-	for range 10 {
-		log, err = r.client.Agent.Monitor(ctx, opts)
-		if !errors.Is(err, nomad.ErrPermissionDenied) || ctx.Err() != nil {
-			break
-		}
-		sleep(ctx, 500*time.Millisecond)
-	}
+	log, err := retryRefused(ctx, acltoken.WarmUp, func() {}, func() (*nomad.LogStream, error) {
+		return r.client.Agent.Monitor(ctx, opts)
+	})
 	if errors.Is(err, nomad.ErrServerOnly) {
 		// A client agent cannot forward a request for a server's log. Report why the server could
 		// not be reached directly, because that is what the operator can fix.

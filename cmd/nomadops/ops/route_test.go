@@ -75,6 +75,33 @@ func TestNoCredentialsForAnAdvertisedAddress(t *testing.T) {
 	})
 }
 
+// TestNoCredentialsAfterARedirect has a program at the address of a node that redirects the health
+// check to a real client agent.
+func TestNoCredentialsAfterARedirect(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.ACLs())
+		node := cluster.Agent("client-1")
+		node.Inject(nomadtest.Redirect("/v1/agent/health?type=client"), nomadtest.Times(1))
+		args := append([]string{"profile", "-type", "heap", "-node-id", "client-1"}, credentialFlags...)
+		got := run(t, cluster.Agent("server-1"), args...)
+		assert.Zero(t, got.code, got.log)
+		assertAskedAnonymously(t, node)
+	})
+}
+
+// TestNoCredentialsOverHTTP has a node without TLS in a cluster whose address uses https.
+func TestNoCredentialsOverHTTP(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.TLS()), nomadtest.ClientAgents(1), nomadtest.ACLs())
+		args := []string{"profile", "-type", "heap", "-node-id", "client-1", "-ca-cert", cluster.TLSFiles().CAFile}
+		got := run(t, cluster.Agent("server-1"), append(args, credentialFlags...)...)
+		assert.Zero(t, got.code, got.log)
+		assert.Empty(t, cluster.Agent("client-1").Requests())
+	})
+}
+
 // TestServerIsFoundAfterItsStart follows a server that is down at first. Its stored log can only be
 // read once its own address has been verified.
 func TestServerIsFoundAfterItsStart(t *testing.T) {

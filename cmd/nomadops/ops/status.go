@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -22,6 +23,10 @@ type statusOptions struct {
 	wait   time.Duration
 	quiet  bool
 	watch  bool
+
+	// allChecked and minHealthyTime make the check of -wait stricter.
+	allChecked     bool
+	minHealthyTime time.Duration
 
 	// hasWait is set if -wait was given, because -wait 0 differs from no -wait at all.
 	hasWait bool
@@ -54,6 +59,10 @@ func (opts *statusOptions) bindFlags(f *flagSet, common commonFlags) {
 	role := f.list(&opts.roles, "role", "with -self, check only this `role`: server or client")
 	wait := f.duration(&opts.wait, "wait", 0, 0,
 		"wait up to this `time` until it is safe to stop a server; 0 to check once")
+	allChecked := f.bool(&opts.allChecked, "all-checked",
+		"with -wait, keep waiting while a server is not checked at its own address")
+	minHealthy := f.duration(&opts.minHealthyTime, "min-healthy-time", 0, 0,
+		"with -wait, require the servers to stay healthy for this `time`")
 	quiet := f.bool(&opts.quiet, "quiet", "print only problems")
 	// The former program members had the flag -watch, which has become the subcommand watch.
 	watch := f.add(&cli.BoolFlag{Name: "watch", Hidden: true, Destination: &opts.watch})
@@ -66,12 +75,18 @@ func (opts *statusOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.exclusive(nodes, self)
 	f.exclusive(nodes, wait)
 	f.exclusive(nodes, watch)
+	// These are errors and not warnings, because a script would take the exit code 0 for their promise.
+	f.requires(allChecked, wait)
+	f.requires(minHealthy, wait)
 	f.afterParse(func() error {
+		if opts.minHealthyTime > 0 && opts.minHealthyTime >= opts.wait {
+			return errors.New("-wait must be longer than -min-healthy-time")
+		}
 		opts.hasWait = wait.IsSet()
 		opts.hasTimeout = common.timeout.IsSet()
 		switch {
 		case opts.watch:
-			f.warnUnused("with -watch", self, role, quiet)
+			f.warnUnused("with -watch", self, role, quiet, wait, allChecked, minHealthy)
 		case opts.self:
 			f.warnUnused("with -self", status, common.region, common.port, common.https)
 		case opts.nodes:
@@ -99,6 +114,9 @@ func runStatus(ctx context.Context, opts statusOptions, conn *connection, out *p
 	case opts.nodes:
 		check = checkNodes
 	}
+	if opts.every > 0 {
+		conn.warmUp = 0
+	}
 	return repeat(ctx, opts.every, out, func() error { return check(ctx, opts, conn, out) })
 }
 
@@ -108,7 +126,7 @@ func checkServers(ctx context.Context, opts statusOptions, conn *connection, out
 	if opts.former.gossipOnly {
 		options = append(options, survey.WithServers(noServer))
 	}
-	cluster, err := conn.look(ctx, options...)
+	cluster, err := warmUp(ctx, conn, out, func() (*survey.Cluster, error) { return conn.look(ctx, options...) })
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ const nodeConcurrency = 128
 
 // checkNodes implements status -nodes, which checks the health of every client node.
 func checkNodes(ctx context.Context, opts statusOptions, conn *connection, out *printer) error {
-	cluster, err := conn.quickLook(ctx, noServer)
+	cluster, err := warmUp(ctx, conn, out, func() (*survey.Cluster, error) { return conn.quickLook(ctx, noServer) })
 	if err != nil {
 		return err
 	}

@@ -108,3 +108,12 @@ func TestRetiredNodes(t *testing.T) {
 		assert.NotContains(t, run(t, server, "status").out, "down")
 	})
 }
+
+func TestUnusedFlagsOfLogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t).Agent("server-1")
+		matches(t, run(t, agent, "logs", "-json", "-color", "always").log, `^nomadops: warning: -color has no effect with -json$`)
+		matches(t, run(t, agent, "logs", "-self", "-server-id", "server-1").log, `^nomadops: warning: -self has no effect with `)
+		assert.NotContains(t, runAs(t, "logs", "-server-id", "server-1", "-address", agent.URL()).log, "warning")
+	})
+}

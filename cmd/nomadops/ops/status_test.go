@@ -59,9 +59,10 @@ func TestNamedAgents(t *testing.T) {
 		got = runAs(t, "nomadops", "status", "-region", "eu", "-address", addresses(cluster))
 		assert.Zero(t, got.code, got.log)
 		assert.NotContains(t, got.out, "global")
-		got = runAs(t, "nomadops", "status", "-region", "eu", "-address", addresses(cluster)+",http://[::1]:1")
+		down := refusingAddress(t)
+		got = runAs(t, "nomadops", "status", "-region", "eu", "-address", addresses(cluster)+","+down)
 		assert.Equal(t, 1, got.code, "an agent of which nobody knows the region")
-		matches(t, got.log, `^nomadops: http://\[::1\]:1: .*refused$`)
+		matches(t, got.log, "^nomadops: "+regexp.QuoteMeta(down)+": .*refused$")
 		matches(t, runAs(t, "nomadops", "status", "-region", "mars", "-address", addresses(cluster)).log, `unknown region "mars"; known regions: eu, global$`)
 	})
 }

@@ -37,7 +37,11 @@ func waitUntilSafeToStop(ctx context.Context, opts statusOptions, conn *connecti
 			printed = text
 		}
 	}
-	cluster, err := survey.LookUntilSafeToStop(waitCtx, conn.clients, conn.lookOptions(survey.WithOnWait(onWait))...)
+	options := conn.lookOptions(survey.WithOnWait(onWait), survey.WithMinHealthyTime(opts.minHealthyTime))
+	if opts.allChecked {
+		options = append(options, survey.WithAllServersChecked())
+	}
+	cluster, err := survey.LookUntilSafeToStop(waitCtx, conn.clients, options...)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()

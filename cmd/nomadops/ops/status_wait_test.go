@@ -177,3 +177,36 @@ func TestWaitForAnUnhealthyServer(t *testing.T) {
 		matches(t, got.log, `^nomadops: not yet: server-3.global reports itself unhealthy`)
 	})
 }
+
+// TestWaitForAllServersToBeChecked gives only one address. The other servers cannot be guessed.
+func TestWaitForAllServersToBeChecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		agent := cluster.Agent("server-1")
+		assert.Zero(t, run(t, agent, "status", "-wait", "1m").code)
+		got := run(t, agent, "status", "-wait", "1m", "-all-checked")
+		assert.Equal(t, 1, got.code)
+		matches(t, got.log, `^nomadops: not yet: server-2.global was not checked at .*; server-3.global .* with -port; .* leave out -all-checked$`)
+		assert.NotContains(t, got.log, "survey.")
+		got = runAs(t, "nomadops", "status", "-wait", "1m", "-all-checked", "-address", addresses(cluster))
+		assert.Zero(t, got.code, got.log)
+	})
+}
+
+func TestWaitWithMinHealthyTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
+		started := time.Now()
+		got := run(t, agent, "status", "-wait", "1m", "-min-healthy-time", "30s")
+		assert.Zero(t, got.code, got.log)
+		assert.GreaterOrEqual(t, time.Since(started), 30*time.Second)
+
+		for args, want := range map[string]string{
+			"status -all-checked":                    "-all-checked requires -wait",
+			"status -min-healthy-time 30s":           "-min-healthy-time requires -wait",
+			"status -min-healthy-time 30s -wait 30s": "-wait must be longer than -min-healthy-time",
+		} {
+			assert.Equal(t, result{2, "", "nomadops: " + want + "\n"}, run(t, agent, strings.Fields(args)...))
+		}
+	})
+}

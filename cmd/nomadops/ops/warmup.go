@@ -1,0 +1,40 @@
+package ops
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/nomad-go/nomad/internal/acltoken"
+)
+
+// refusalInterval is the pause before a request with a refused token is sent again.
+const refusalInterval = 500 * time.Millisecond
+
+// warmUp calls step, and repeats it for up to conn.warmUp while an agent refuses the ACL token, as a
+// server does that has just started. It tells the operator about the delay.
+//
+// A subcommand uses it for the steps that end it if the token is refused. Such a step must be safe to
+// repeat, so it must not read the operator's input, open a file or print a result.
+func warmUp[T any](ctx context.Context, conn *connection, out *printer, step func() (T, error)) (T, error) {
+	explainDelay := sync.OnceFunc(func() {
+		out.note("the ACL token was refused; retrying for up to %v, in case the server has just started", conn.warmUp)
+	})
+	return retryRefused(ctx, conn.warmUp, explainDelay, step)
+}
+
+// retryRefused calls step until the ACL token is no longer refused, the limit has passed or the
+// context ends. It calls onRetry before each pause.
+func retryRefused[T any](ctx context.Context, limit time.Duration, onRetry func(), step func() (T, error)) (T, error) {
+	result, err := step()
+	deadline := time.Now().Add(limit)
+	for acltoken.IsRefused(err) && time.Now().Before(deadline) {
+		onRetry()
+		sleep(ctx, refusalInterval)
+		if ctx.Err() != nil {
+			break
+		}
+		result, err = step()
+	}
+	return result, err
+}
