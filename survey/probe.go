@@ -50,33 +50,40 @@ func (s *settings) probe(ctx context.Context, obs observation, opts probeOptions
 	return obs
 }
 
-// requestDetails adds an agent's leader, certificate, health and configuration to obs, as far as they
-// are wanted. The requests are sent concurrently, so that a slow one cannot use up the time of the
-// others. Without a leader, the health check is always slow.
+// requestDetails adds an agent's leader, certificate, configuration and health to obs, as far as they
+// are wanted.
+//
+// The requests are sent one after the other, so that they can share a connection. A slow one is not
+// waited for, though, because it would use up the time of the others. The health check comes last,
+// because it is always slow without a leader.
 func (s *settings) requestDetails(ctx context.Context, obs observation, opts probeOptions) observation {
 	client := obs.client
 	var requests sync.WaitGroup
-	if opts.checksCertificate {
-		requests.Go(func() { obs.certificate = requestCertificate(ctx, client) })
-	}
-	if opts.waitsForHealth {
-		requests.Go(func() { obs.health, obs.healthErr = requestHealth(ctx, client) })
-	}
-	if s.self {
-		requests.Go(func() { obs.self, obs.detailErr = client.Agent.Self(ctx) })
+	send := func(request func()) {
+		headStart, finish := context.WithTimeout(ctx, s.gracePeriod()/5)
+		requests.Go(func() {
+			defer finish()
+			request()
+		})
+		<-headStart.Done()
 	}
 	if !obs.askedForLeader {
-		obs.setLeader(requestLeader(ctx, client))
+		send(func() { obs.setLeader(requestLeader(ctx, client)) })
 	}
-	// Without Self, only the health response distinguishes a client agent from a server.
-	needsRole := !opts.waitsForHealth && obs.knowsLeader == Yes
-	if needsRole && !s.self {
-		obs.health, obs.healthErr = requestHealth(ctx, client)
+	if opts.checksCertificate {
+		send(func() { obs.certificate = requestCertificate(ctx, client) })
+	}
+	if s.self {
+		send(func() { obs.self, obs.detailErr = client.Agent.Self(ctx) })
+	}
+	if opts.waitsForHealth {
+		send(func() { obs.health, obs.healthErr = requestHealth(ctx, client) })
 	}
 	requests.Wait()
 
 	switch {
-	case needsRole && s.self && obs.self == nil:
+	case !opts.waitsForHealth && obs.knowsLeader == Yes && obs.self == nil:
+		// Without Self, only the health response distinguishes a client agent from a server.
 		obs.health, obs.healthErr = requestHealth(ctx, client)
 	case opts.waitsForHealth && obs.healthErr != nil:
 		obs.detailErr = obs.healthErr

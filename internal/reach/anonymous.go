@@ -20,7 +20,7 @@ func (socketError) Unwrap() error { return nomad.ErrInvalidArgument }
 
 // NewAnonymous returns a Client that shares the connections and TLS settings of client, but sends
 // none of its token, password or headers. role and region select the name to expect in one of Nomad's
-// own certificates. The caller must close the result.
+// own certificates. The caller must give the result an address, and close it.
 func NewAnonymous(client *nomad.Client, role nomad.Role, region string, opts ...nomad.Option) (*nomad.Client, error) {
 	if strings.HasPrefix(client.Address(), "unix:") {
 		return nil, socketError{}

@@ -129,7 +129,8 @@ func requestProfile(ctx context.Context, opts profileOptions, conn *connection, 
 		started = time.Now()
 		return agent.client.Agent.Profile(ctx, request)
 	})
-	if remaining := request.Duration - time.Since(started); ctx.Err() != nil && remaining > 0 {
+	wasInterrupted := ctx.Err() != nil && !errors.Is(err, nomad.ErrPermissionDenied)
+	if remaining := request.Duration - time.Since(started); wasInterrupted && remaining > 0 {
 		out.note("%s keeps profiling for another %v, and refuses a new profile until then",
 			agent.name, remaining.Round(time.Second))
 	}

@@ -35,7 +35,15 @@ func checkAgents(ctx context.Context, opts statusOptions, conn *connection, out 
 	agents := make([]agentHealth, len(conn.clients))
 	inParallel(len(agents), func(i int) {
 		client := conn.clients[i]
-		health, err := client.Agent.Health(ctx, roles...)
+		check := func() (*nomad.Health, error) { return client.Agent.Health(ctx, roles...) }
+		var health *nomad.Health
+		var err error
+		if len(agents) == 1 {
+			// The health check needs no token, but the task API checks the token of every request.
+			health, err = warmUp(ctx, conn, out, check)
+		} else {
+			health, err = check()
+		}
 		agents[i] = agentHealth{address: client.Address(), health: health}
 		// An unhealthy agent returns both a report and an error, which only repeats the report.
 		if health == nil {

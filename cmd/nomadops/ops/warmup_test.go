@@ -29,6 +29,7 @@ func TestSubcommandsWaitForAStartingServer(t *testing.T) {
 	for _, line := range []string{
 		"status",
 		"status -nodes",
+		"status -self",
 		"diff -write state",
 		"logs",
 		"join -expect 1",
