@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"bufio"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -144,18 +145,53 @@ func TestDeployRetriesRegistration(t *testing.T) {
 	assert.Equal(t, 1, registered.Hits())
 }
 
-// TestRollingRestartEndsAtFailedCommand makes the first server by name the leader, so it also shows
-// that the program does not simply restart the servers in order.
-func TestRollingRestartEndsAtFailedCommand(t *testing.T) {
+// buildShortRestart builds the guide's rolling restart with a minimum healthy time of a millisecond.
+// TestProgramsOnRealServers runs the program unchanged.
+func buildShortRestart(t *testing.T) program {
 	skipIfShort(t)
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("the program runs its command with sh")
 	}
+	source := restartProgram(t)
+	const option = "WithMinHealthyTime(30*time.Second)"
+	require.Contains(t, source.Code, option)
+	source.Code = strings.Replace(source.Code, option, "WithMinHealthyTime(time.Millisecond)", 1)
+	return buildProgram(t, source)
+}
+
+// TestRollingRestartWaitsForUncheckedServer leaves out the address of a server, which cannot be
+// guessed.
+func TestRollingRestartWaitsForUncheckedServer(t *testing.T) {
+	restart := buildShortRestart(t)
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2")}
+	cmd := restart.command(t, env, "global", "exit 3")
+	stderr, err := cmd.StderrPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+
+	// A busy machine can cause other reasons first.
+	lines := bufio.NewScanner(stderr)
+	for lines.Scan() {
+		require.Contains(t, lines.Text(), "waiting: ")
+		if strings.Contains(lines.Text(), "server-3.global was not checked") {
+			assert.Contains(t, lines.Text(), "list all servers in NOMAD_ADDR")
+			return
+		}
+	}
+	t.Error("the program ended without naming the server")
+}
+
+// TestRollingRestartEndsAtFailedCommand makes the first server by name the leader, so it also shows
+// that the program does not simply restart the servers in order.
+func TestRollingRestartEndsAtFailedCommand(t *testing.T) {
+	restart := buildShortRestart(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	cluster.Agent("server-1").TakeLead()
-	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1")}
+	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2") + "," + cluster.URL("server-3")}
 
-	restart := buildProgram(t, restartProgram(t))
 	output, err := restart.run(t, env, "global", `echo "command: $SERVER_NAME"; exit 3`)
 	assert.Error(t, err)
 	assert.Contains(t, output, "restarting server-3.global: exit status 3\n")
