@@ -2,17 +2,16 @@ package survey
 
 import (
 	"context"
-	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
-	"strings"
+	"slices"
 	"syscall"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -30,42 +29,12 @@ func contextError(ctx context.Context) error {
 	return err
 }
 
-// shortReason returns why a request failed, without its method and address. Servers that have the
-// same problem thus get the same text, and can be listed together.
+// shortReason is like reach.Reason, but keeps the message of an error that has been explained.
 func shortReason(err error) string {
-	var (
-		response   *nomad.APIError
-		unverified *tls.CertificateVerificationError
-		system     *os.SyscallError
-		network    *net.OpError
-		request    interface {
-			Parts() (address, reason string)
-		}
-	)
-	switch {
-	case errors.As(err, new(explainedError)):
+	if errors.As(err, new(explainedError)) {
 		return show.Error(err)
-	case errors.As(err, &response) && response.StatusCode == http.StatusUnauthorized:
-		return http.StatusText(response.StatusCode)
-	case errors.As(err, &response):
-		prefix := fmt.Sprintf("nomad: %s %s%s: %d ", response.Method, response.Address, response.Path, response.StatusCode)
-		return strings.TrimPrefix(show.Error(response), prefix)
-	case isTimeout(err):
-		return "no response"
-	case errors.As(err, &unverified):
-		return show.Error(unverified.Err)
-	case errors.Is(err, http.ErrSchemeMismatch):
-		return "the agent speaks http, not https; use an http:// address"
-	case errors.As(err, &system):
-		return show.Error(system.Err)
-	case errors.As(err, &network):
-		return show.Error(network.Err)
-	case errors.As(err, &request):
-		if _, reason := request.Parts(); reason != "" {
-			return show.Line(strings.TrimPrefix(reason, "nomad: "))
-		}
 	}
-	return strings.TrimPrefix(show.Error(err), "nomad: ")
+	return reach.Reason(err)
 }
 
 // An explainedError replaces the message of an error. The original still works with errors.Is and
@@ -97,6 +66,17 @@ func explainRefusal(obs observation, raftAddresses map[string]bool, isAcceptedIn
 		return explainedError{notReadyText, err}
 	}
 	return explainedError{"it refuses the ACL token, which may be valid only in another region", err}
+}
+
+// explainName adds advice to the error for an agent that presents one of Nomad's own certificates,
+// which are issued for a role and a region rather than for an address. The caller may never have
+// needed a TLS server name before, because those certificates are also valid for localhost.
+func explainName(err error, role nomad.Role, region string) error {
+	mismatch, ok := errors.AsType[x509.HostnameError](err)
+	if !ok || !slices.Contains(mismatch.Certificate.DNSNames, reach.CertificateName(role, region)) {
+		return err
+	}
+	return explainedError{"its certificate is not issued for its address: set the TLS server name (NOMAD_TLS_SERVER_NAME) to server." + region + ".nomad", err}
 }
 
 // isAPIError reports whether err is an HTTP response that reports a failure.

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
+	"sync"
 
 	"github.com/nomad-go/nomad"
 )
@@ -37,28 +37,7 @@ func (s *settings) probe(ctx context.Context, obs observation, opts probeOptions
 	// are sent even if the member list was refused, because most of them need no token.
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	if !obs.askedForLeader {
-		obs.setLeader(requestLeader(ctx, obs.client))
-	}
-	if opts.checksCertificate {
-		obs.certificate = requestCertificate(ctx, obs.client)
-	}
-	if opts.waitsForHealth {
-		obs.health, obs.healthErr = requestHealth(ctx, obs.client)
-		if obs.health.OK() && obs.knowsLeader == No { // A leader was elected in the meantime.
-			obs.setLeader(requestLeader(ctx, obs.client))
-		}
-	}
-	if s.self {
-		obs.self, obs.detailErr = obs.client.Agent.Self(ctx)
-	}
-	switch {
-	case opts.waitsForHealth && obs.healthErr != nil:
-		obs.detailErr = obs.healthErr
-	case !opts.waitsForHealth && obs.knowsLeader == Yes && obs.self == nil:
-		// Without Self, only the health response distinguishes a client agent from a server.
-		obs.health, obs.healthErr = requestHealth(ctx, obs.client)
-	}
+	obs = s.requestDetails(ctx, obs, opts)
 
 	switch {
 	case obs.health != nil:
@@ -67,6 +46,50 @@ func (s *settings) probe(ctx context.Context, obs observation, opts probeOptions
 		obs.isServer = obs.self.Member.Name != ""
 	default:
 		obs.isServer = true
+	}
+	return obs
+}
+
+// requestDetails adds an agent's leader, certificate, configuration and health to obs, as far as they
+// are wanted.
+//
+// The requests are sent one after the other, so that they can share a connection. A slow one is not
+// waited for, though, because it would use up the time of the others. The health check comes last,
+// because it is always slow without a leader.
+func (s *settings) requestDetails(ctx context.Context, obs observation, opts probeOptions) observation {
+	client := obs.client
+	var requests sync.WaitGroup
+	send := func(request func()) {
+		headStart, finish := context.WithTimeout(ctx, s.gracePeriod()/5)
+		requests.Go(func() {
+			defer finish()
+			request()
+		})
+		<-headStart.Done()
+	}
+	if !obs.askedForLeader {
+		send(func() { obs.setLeader(requestLeader(ctx, client)) })
+	}
+	if opts.checksCertificate {
+		send(func() { obs.certificate = requestCertificate(ctx, client) })
+	}
+	if s.self {
+		send(func() { obs.self, obs.detailErr = client.Agent.Self(ctx) })
+	}
+	if opts.waitsForHealth {
+		send(func() { obs.health, obs.healthErr = requestHealth(ctx, client) })
+	}
+	requests.Wait()
+
+	switch {
+	case !opts.waitsForHealth && obs.knowsLeader == Yes && obs.self == nil:
+		// Without Self, only the health response distinguishes a client agent from a server.
+		obs.health, obs.healthErr = requestHealth(ctx, client)
+	case opts.waitsForHealth && obs.healthErr != nil:
+		obs.detailErr = obs.healthErr
+	case opts.waitsForHealth && obs.health.OK() && obs.knowsLeader == No:
+		// A leader was elected in the meantime.
+		obs.setLeader(requestLeader(ctx, client))
 	}
 	return obs
 }
@@ -115,7 +138,7 @@ func isRPCAddress(text string) bool {
 // that of a certificate authority which expires earlier. It returns nil if the agent does not use
 // TLS.
 func requestCertificate(ctx context.Context, client *nomad.Client) *x509.Certificate {
-	if !strings.HasPrefix(client.Address(), "https:") {
+	if !isHTTPS(client.Address()) {
 		return nil
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, client.Address()+"/v1/status/leader?stale", nil)

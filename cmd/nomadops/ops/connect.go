@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/environment"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -24,6 +25,10 @@ type connection struct {
 	timeout time.Duration
 	token   string
 
+	// warmUp is how long a step is repeated while the token is refused. It is 0 without a token, and
+	// for a subcommand that repeats its work anyway.
+	warmUp time.Duration
+
 	// region is the value of -region, which requests are sent to by default. onlyRegions lists the
 	// regions that the subcommand covers, and is empty if it covers all of them.
 	region      string
@@ -32,8 +37,6 @@ type connection struct {
 	// port and https are the values of -port and -https, which say where the other servers listen.
 	port  uint16
 	https bool
-
-	headers headerLines
 
 	// secrets holds the passwords and header values that must be redacted in a bundle.
 	secrets []string
@@ -51,8 +54,10 @@ func connect(opts commonOptions, prog *program, out *printer) (*connection, erro
 		region:  vars.Get("NOMAD_REGION"),
 		port:    opts.port,
 		https:   opts.https,
-		headers: opts.headers,
 		secrets: opts.headers.secrets(),
+	}
+	if conn.token != "" {
+		conn.warmUp = min(acltoken.WarmUp, opts.timeout)
 	}
 	if conn.region != "" && !prog.isFormer() {
 		conn.onlyRegions = []string{conn.region}
@@ -92,17 +97,6 @@ func (conn *connection) close() {
 	if conn.demo != nil {
 		conn.demo.Close()
 	}
-}
-
-// withoutCredentials returns the options that remove the token, the password and the headers of
-// -header from a copy of a client.
-func (conn *connection) withoutCredentials() []nomad.Option {
-	options := []nomad.Option{nomad.WithToken(""), nomad.WithBasicAuth("", "")}
-	for _, line := range conn.headers {
-		name, _, _ := strings.Cut(line, ":")
-		options = append(options, nomad.WithHeader(name, ""))
-	}
-	return options
 }
 
 // credentialOptions returns the client options for -header and -token-file, for which the library
