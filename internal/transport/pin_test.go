@@ -272,3 +272,14 @@ func TestReloadOfOldAgentAfterFailover(t *testing.T) {
 		})
 	}
 }
+
+// Once an agent may have received the request for a profile, no other agent is profiled in its place.
+func TestProfileStaysAtItsAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t)
+		cluster.Agent("server-1").Inject(nomadtest.Reset(), nomadtest.On("pprof/heap"))
+		_, err := client.Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileHeap})
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.Empty(t, cluster.Agent("server-2").Requests())
+	})
+}

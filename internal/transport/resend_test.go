@@ -62,6 +62,39 @@ func TestWriteIsNotResentAfterErrorPage(t *testing.T) {
 	}
 }
 
+// These failures can also follow a write that was applied.
+func TestWriteIsNotResentAfterLateFailure(t *testing.T) {
+	for name, fail := range map[string]nomadtest.Fault{
+		"a proxy's 404 in plain text": unmarked404("no route"),
+		"a lost connection":           nomadtest.Reset(),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			agent, client := warmedUp(t)
+			agent.Inject(nomadtest.Delay(2*time.Second), nomadtest.On("/v1/jobs"))
+			agent.Inject(fail, nomadtest.On("/v1/jobs"))
+			assert.ErrorIs(t, put(t.Context(), client), nomad.ErrOutcomeUnknown, name)
+			assert.Len(t, agent.Requests(), 1, name)
+		})
+	}
+}
+
+// A slow read is ended and sent again when there is a new leader. A write has to be left alone.
+func TestSlowWriteOutlastsNewLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t)
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		cluster.Agent("server-1").Inject(nomadtest.Delay(15*time.Second), nomadtest.On("/v1/jobs"))
+		cluster.Agent("server-1").Inject(registersJob, nomadtest.On("/v1/jobs"))
+		time.AfterFunc(time.Second, func() { cluster.Agent("server-2").TakeLead() })
+		assert.NoError(t, put(t.Context(), client))
+	})
+}
+
+// A redirect that the official client has not followed shows that the write was not carried out.
+func TestRedirectIsARefusal(t *testing.T) {
+	assert.NotErrorIs(t, nomad.Classify(statusError{status: http.StatusMultipleChoices}), nomad.ErrOutcomeUnknown)
+}
+
 // A refusal is not retried just because the Client's certificate files could be renewed.
 func TestRefusalIsFinalWithCertificateFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -132,10 +165,13 @@ func TestErrorIsFromAgentInUse(t *testing.T) {
 }
 
 // A proxy that replaces Nomad's 404 with its own page still forwards probes. Its 404 is then an
-// answer, and no reason to probe before the next write.
+// answer, and no reason to doubt the agent or to hold back the next write.
 func TestReplacedNotFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		agent, client := warmedUp(t)
+		cluster, client := three(t)
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		time.Sleep(time.Second)
+		agent := cluster.Agent("server-1")
 		var mu sync.Mutex
 		var paths []string
 		agent.Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
