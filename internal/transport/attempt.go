@@ -30,63 +30,63 @@ type attempt struct {
 }
 
 // newAttempt begins an attempt. Each needs a context of its own: after a lost connection, net/http leaves something in the one that it was given.
-func newAttempt(ctx context.Context, r *request, to *agent) *attempt {
-	r.agent = to
-	r.attempts++
-	r.chooseToken()
-	a := &attempt{request: r, agent: to, began: time.Now()}
-	a.ticket.ServerName, a.ticket.FailsFast, a.ticket.SkipsQueue = r.config.ServerName, r.isUrgent, r.route.skipsQueue
-	a.ticket.HasAlternative = r.isProbe // A probe does not wait for an agent that is full.
-	a.ctx, a.cancel = context.WithCancelCause(agentconn.WithTicket(ctx, &a.ticket))
-	return a
+func newAttempt(ctx context.Context, req *request, to *agent) *attempt {
+	req.agent = to
+	req.attempts++
+	req.chooseToken()
+	attempt := &attempt{request: req, agent: to, began: time.Now()}
+	attempt.ticket.ServerName, attempt.ticket.FailsFast, attempt.ticket.SkipsQueue = req.config.ServerName, req.isUrgent, req.route.skipsQueue
+	attempt.ticket.HasAlternative = req.isProbe // A probe does not wait for an agent that is full.
+	attempt.ctx, attempt.cancel = context.WithCancelCause(agentconn.WithTicket(ctx, &attempt.ticket))
+	return attempt
 }
 
 // end releases the attempt. It can be called again.
 func (a *attempt) end() {
 	a.monitor.forget(a)
-	a.cancel(closed)
+	a.cancel(causeClosed)
 }
 
 // attempt sends a request once, reads its response unless that is a stream, and finds out what it means.
-func (t *Transport) attempt(ctx context.Context, r *request, to *agent) result {
-	a := newAttempt(ctx, r, to)
-	r.knewNomad = t.monitor.isNomad(r.config)
-	t.monitor.watch(a)
+func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result {
+	attempt := newAttempt(ctx, req, to)
+	req.wasNomadConfirmed = t.monitor.isNomadConfirmed(req.config)
+	t.monitor.watch(attempt)
 	// The methods of package nomad have the timeout in their context. A request about one agent needs
 	// it too, because the monitor does not end it when that agent hangs.
-	if !r.isOwn && (r.blocking > 0 || r.isAboutOneAgent && r.route.configuresAgent) {
-		left := r.timeout() - time.Since(r.began)
-		defer time.AfterFunc(left, func() { a.cancel(&cause{context.DeadlineExceeded, r.timeout()}) }).Stop()
+	if !req.isFromLibrary && (req.blocking > 0 || req.isAboutOneAgent && req.route.configuresAgent) {
+		left := req.timeout() - time.Since(req.began)
+		defer time.AfterFunc(left, func() { attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()}) }).Stop()
 	}
 
-	res, err := a.exchange(t.conns)
+	res, err := attempt.exchange(t.conns)
 	if res != nil {
-		res, err = t.examine(a, res, err)
+		res, err = t.examine(attempt, res, err)
 	}
 	if res == nil || isBuffered(res) {
-		a.end()
+		attempt.end()
 	} else if err != nil { // The rest of a long message can still be read.
-		a.monitor.forget(a)
+		attempt.monitor.forget(attempt)
 	}
-	r.acceptsNotFound = false
-	r.wasDenied = errors.Is(err, ErrPermissionDenied)
-	r.hasLackedLeader = errors.Is(err, ErrNoLeader) || isTaskAPIFailure(err)
-	r.mayHaveActed = r.mayHaveActed || !r.hasNotActed(err)
-	a.log(res, err)
-	return result{to, res, err, time.Since(a.began)}
+	req.acceptsNotFound = false
+	req.wasDenied = errors.Is(err, ErrPermissionDenied)
+	req.hasLackedLeader = errors.Is(err, ErrNoLeader) || isTaskAPIFailure(err)
+	req.mayHaveActed = req.mayHaveActed || !req.hasNotActed(err)
+	attempt.log(res, err)
+	return result{to, res, err, time.Since(attempt.began)}
 }
 
 // exchange sends the request and reads the response. If there is both a response and an error, the response reports that failure.
 func (a *attempt) exchange(conns *connections) (*http.Response, error) {
-	r := a.request
-	req, err := r.newHTTPRequest(a.ctx)
+	req := a.request
+	httpReq, err := req.newHTTPRequest(a.ctx)
 	if err != nil {
 		return nil, err
 	}
-	res, err := conns.send(r, req)
+	res, err := conns.send(req, httpReq)
 	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" && a.agent != nil && a.ctx.Err() == nil {
 		a.agent.failedDials.Add(1)
-		a.agent.emptyAt.Store(0)
+		a.agent.stoppingAt.Store(0)
 	}
 	if err != nil {
 		return nil, a.transportError(conns, err)
@@ -95,11 +95,11 @@ func (a *attempt) exchange(conns *connections) (*http.Response, error) {
 	if a.agent != nil {
 		a.agent.noteResponse(res)
 	}
-	if r.reportsFailure(res) {
-		err = r.readFailure(a.ctx, res)
+	if req.reportsFailure(res) {
+		err = req.readFailure(a.ctx, res)
 	}
 	if err == nil {
-		err = r.readSuccess(a.ctx, res)
+		err = req.readSuccess(a.ctx, res)
 	}
 	if err != nil && !isResponse(err) {
 		res.Body.Close()
@@ -109,28 +109,28 @@ func (a *attempt) exchange(conns *connections) (*http.Response, error) {
 }
 
 // examine looks at what a response does not say by itself, and lets a stream begin.
-func (t *Transport) examine(a *attempt, res *http.Response, failed error) (*http.Response, error) {
-	r := a.request
-	if t.isFromStoppingAgent(a, res) {
+func (t *Transport) examine(attempt *attempt, res *http.Response, failed error) (*http.Response, error) {
+	req := attempt.request
+	if t.isFromStoppingAgent(attempt, res) {
 		res.Body.Close()
 		return nil, failure{error: errStopping, temporary: true}
 	}
 	if !isBuffered(res) && res.StatusCode != http.StatusSwitchingProtocols {
-		res.Body = newStreamBody(a, res.Body)
+		res.Body = newStreamBody(attempt, res.Body)
 	}
 	if failed != nil {
-		return res, t.explainMissing(a, failed)
+		return res, t.explainMissing(attempt, failed)
 	}
 
 	var err error
 	switch {
-	case r.BeginStream != nil:
-		err = r.BeginStream(a.ctx, res)
-	case r.isStream && r.route.isEvents && res.StatusCode == http.StatusOK && a.agent != nil:
-		err = t.beginEvents(a, res)
+	case req.BeginStream != nil:
+		err = req.BeginStream(attempt.ctx, res)
+	case req.isStream && req.route.isEvents && res.StatusCode == http.StatusOK && attempt.agent != nil:
+		err = t.beginEvents(attempt, res)
 	}
 	if err == nil && !isBuffered(res) {
-		err = a.monitor.opened(a)
+		err = attempt.monitor.noteStreamOpened(attempt)
 	}
 	if err != nil {
 		res.Body.Close()
@@ -143,11 +143,11 @@ func (t *Transport) examine(a *attempt, res *http.Response, failed error) (*http
 //
 // Since Nomad 1.11.2, a stream that fails begins with the status 200 too. Then it ends without a byte after up to 20 s, or stays silent if a client agent
 // passes it on. A stream that works has something to read at once.
-func (t *Transport) beginEvents(a *attempt, res *http.Response) error {
+func (t *Transport) beginEvents(attempt *attempt, res *http.Response) error {
 	const longest = 30 * time.Second
 	events := bufio.NewReader(res.Body)
 	res.Body = readCloser{events, res.Body}
-	timeout := time.AfterFunc(longest, func() { a.cancel(&cause{ErrStreamStalled, longest}) })
+	timeout := time.AfterFunc(longest, func() { attempt.cancel(&cause{ErrStreamStalled, longest}) })
 	_, err := events.Peek(1)
 	var kind error
 	switch {
@@ -156,16 +156,16 @@ func (t *Transport) beginEvents(a *attempt, res *http.Response) error {
 	case err == io.EOF:
 		kind = ErrPermissionDenied
 	case err != nil:
-		return a.transportError(t.conns, err)
+		return attempt.transportError(t.conns, err)
 	default:
 		return nil
 	}
 
-	r := a.request
-	if r.targetRegion() != "" || t.monitor.isNomad(r.config) {
-		err := t.monitor.probeNow(r.original.Context(), r, nil)
+	req := attempt.request
+	if req.targetRegion() != "" || t.monitor.isNomadConfirmed(req.config) {
+		err := t.monitor.probeNow(req.original.Context(), req, nil)
 		if showsOutage(err) || isNoPath(err) {
-			return t.explainMissing(a, err)
+			return t.explainMissing(attempt, err)
 		}
 	}
 	return fmt.Errorf("%w: the event stream did not begin: the token may not read these topics, or the server has just started", kind)
@@ -173,20 +173,20 @@ func (t *Transport) beginEvents(a *attempt, res *http.Response) error {
 
 // log logs an attempt.
 func (a *attempt) log(res *http.Response, err error) {
-	r, logger := a.request, a.request.config.Logger
-	ctx := r.original.Context()
+	req, logger := a.request, a.request.config.Logger
+	ctx := req.original.Context()
 	if !logger.Enabled(ctx, slog.LevelDebug) {
 		return
 	}
 	attrs := []slog.Attr{
-		slog.String("method", r.method()), slog.String("url", r.address()+r.redact(r.path)),
-		slog.Int("attempt", r.attempts), slog.Duration("duration", time.Since(a.began)),
+		slog.String("method", req.method()), slog.String("url", req.address()+req.redact(req.path)),
+		slog.Int("attempt", req.attempts), slog.Duration("duration", time.Since(a.began)),
 	}
 	if res != nil {
 		attrs = append(attrs, slog.Int("status", res.StatusCode))
 	}
 	if err != nil {
-		attrs = append(attrs, slog.String("error", r.redact(err.Error())))
+		attrs = append(attrs, slog.String("error", req.redact(err.Error())))
 	}
 	logger.LogAttrs(ctx, slog.LevelDebug, "nomad request", attrs...)
 }

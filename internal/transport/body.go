@@ -44,8 +44,8 @@ func readUpTo(body io.Reader, limit int64) (*bytes.Buffer, error) {
 	const small = SmallResponse / 4
 	start := buffers.Get().(*bytes.Buffer)
 	start.Reset()
-	n, err := start.ReadFrom(io.LimitReader(body, min(limit, small)))
-	if err != nil || n < small {
+	size, err := start.ReadFrom(io.LimitReader(body, min(limit, small)))
+	if err != nil || size < small {
 		return start, err
 	}
 	text, err := io.ReadAll(io.LimitReader(io.MultiReader(start, body), limit))
@@ -90,7 +90,7 @@ var errStillOpen = errors.New("the response has not ended yet")
 
 // A patientBody interrupts its reader with errStillOpen after some time. Reading can go on after
 // that, and nothing is lost.
-type patientBody struct {
+type interruptibleBody struct {
 	io.ReadCloser
 	timeout <-chan time.Time // nil once the time is over
 	pending chan chunk       // receives the result of the Read in progress; nil if there is none
@@ -104,11 +104,11 @@ type chunk struct {
 	err  error
 }
 
-func newPatientBody(body io.ReadCloser, patience time.Duration) *patientBody {
-	return &patientBody{ReadCloser: body, timeout: time.After(patience)}
+func newInterruptibleBody(body io.ReadCloser, timeout time.Duration) *interruptibleBody {
+	return &interruptibleBody{ReadCloser: body, timeout: time.After(timeout)}
 }
 
-func (b *patientBody) Read(p []byte) (int, error) {
+func (b *interruptibleBody) Read(p []byte) (int, error) {
 	if len(b.unread.data) == 0 && b.unread.err == nil {
 		if b.pending == nil && b.timeout == nil {
 			return b.ReadCloser.Read(p)
@@ -134,7 +134,7 @@ func (b *patientBody) Read(p []byte) (int, error) {
 
 // nextScratch returns the buffer for the next Read. It starts small, because most responses are, and
 // doubles with each Read.
-func (b *patientBody) nextScratch() []byte {
+func (b *interruptibleBody) nextScratch() []byte {
 	if len(b.scratch) < 32<<10 {
 		b.scratch = make([]byte, max(256, 2*len(b.scratch)))
 	}
@@ -161,14 +161,14 @@ type streamBody struct {
 	watchdog Watchdog
 }
 
-func newStreamBody(a *attempt, body io.ReadCloser) *streamBody {
-	s := &streamBody{body: body, attempt: a}
+func newStreamBody(attempt *attempt, body io.ReadCloser) *streamBody {
+	stream := &streamBody{body: body, attempt: attempt}
 	var silence time.Duration
-	if a.request.route.isEvents {
+	if attempt.request.route.isEvents {
 		silence = eventLimit
 	}
-	s.watchdog.guard(a.ctx, a.cancel, silence)
-	return s
+	stream.watchdog.guard(attempt.ctx, attempt.cancel, silence)
+	return stream
 }
 
 // Read reads what has arrived. If this library has ended the stream, the error says why.
@@ -179,10 +179,10 @@ func (s *streamBody) Read(p []byte) (int, error) {
 	if err == nil {
 		return n, nil
 	}
-	a := s.attempt
-	a.monitor.forget(a)
-	if err != io.EOF && a.ctx.Err() != nil {
-		err = Cause(a.ctx)
+	attempt := s.attempt
+	attempt.monitor.forget(attempt)
+	if err != io.EOF && attempt.ctx.Err() != nil {
+		err = Cause(attempt.ctx)
 	}
 	return n, err
 }

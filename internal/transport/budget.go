@@ -37,18 +37,18 @@ type budgetKey struct {
 }
 
 // budgetOf returns the budget of a request. Its resource is a word such as job, nodes or agent.
-func budgetOf(r *request) budgetKey {
-	resource, _, _ := strings.Cut(strings.TrimPrefix(r.path, "/v1/"), "/")
-	token := cmp.Or(r.ownToken, r.token)
-	return budgetKey{r.config.Addresses[0].Host, r.targetRegion(), resource, token, r.wasDenied}
+func budgetOf(req *request) budgetKey {
+	resource, _, _ := strings.Cut(strings.TrimPrefix(req.path, "/v1/"), "/")
+	token := cmp.Or(req.callerToken, req.token)
+	return budgetKey{req.config.Addresses[0].Host, req.targetRegion(), resource, token, req.wasDenied}
 }
 
 // isMostlyLeft reports whether few retries have failed lately, so that those under way are likely to
 // be slow rather than failing.
-func (b *budgets) isMostlyLeft(r *request) bool {
+func (b *budgets) isMostlyUnspent(req *request) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.left(budgetOf(r)) > budgetSize/2
+	return b.left(budgetOf(req)) > budgetSize/2
 }
 
 // reserve takes a place in the budget for a retry that is about to begin. Without that, all calls of a
@@ -56,10 +56,10 @@ func (b *budgets) isMostlyLeft(r *request) bool {
 // release is called, or until it has lasted so long that it is probably working.
 //
 // If release is nil, isEmpty says whether the budget is used up, or only reserved for the moment.
-func (b *budgets) reserve(r *request, longest time.Duration) (release func(), isEmpty bool) {
+func (b *budgets) reserve(req *request, maxHold time.Duration) (release func(), isEmpty bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	key := budgetOf(r)
+	key := budgetOf(req)
 	if left := b.left(key); left <= b.reserved[key] {
 		return nil, left <= 0
 	}
@@ -72,7 +72,7 @@ func (b *budgets) reserve(r *request, longest time.Duration) (release func(), is
 			delete(b.reserved, key)
 		}
 	})
-	timer := time.AfterFunc(longest, end)
+	timer := time.AfterFunc(maxHold, end)
 	return func() {
 		timer.Stop()
 		end()
@@ -80,10 +80,10 @@ func (b *budgets) reserve(r *request, longest time.Duration) (release func(), is
 }
 
 // charge notes that a retry has failed.
-func (b *budgets) charge(r *request) {
+func (b *budgets) charge(req *request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.add(budgetOf(r))
+	b.spend(budgetOf(req))
 }
 
 // left returns how many retries can still fail. The caller holds mu.
@@ -93,7 +93,7 @@ func (b *budgets) left(key budgetKey) int {
 }
 
 // add takes a retry from a budget, unless it is empty. The caller holds mu.
-func (b *budgets) add(key budgetKey) {
+func (b *budgets) spend(key budgetKey) {
 	now := time.Now()
 	if !b.fullAt[key].After(now) {
 		maps.DeleteFunc(b.fullAt, func(_ budgetKey, at time.Time) bool { return at.Before(now) })
@@ -113,11 +113,11 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	if !errors.Is(err, ErrUnavailable) || !s.waitsForCluster() {
 		return s.awaitBudget(ctx)
 	}
-	longest := leaderWait + time.Second // An agent without a leader has said so by then.
+	maxHold := leaderWait + time.Second // An agent without a leader has said so by then.
 	if s.request.mayTakeLong() {
-		longest = time.Second
+		maxHold = time.Second
 	}
-	s.release, _ = s.budgets.reserve(s.request, longest)
+	s.release, _ = s.budgets.reserve(s.request, maxHold)
 	return s.release != nil
 }
 
@@ -141,7 +141,7 @@ func (s *retrier) canAffordRetry(ctx context.Context) bool {
 // After budgetWait, the call goes ahead if few retries have failed. Otherwise it gives up, unless it
 // may wait for the cluster and nobody has asked it to send fewer requests.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
-	isPatient := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
+	mayKeepWaiting := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
 	for ctx.Err() == nil {
 		var isEmpty bool
 		s.release, isEmpty = s.budgets.reserve(s.request, time.Second)
@@ -149,9 +149,9 @@ func (s *retrier) awaitBudget(ctx context.Context) bool {
 		case s.release != nil, isEmpty:
 			return !isEmpty
 		case s.waitedForBudget < budgetWait:
-		case s.budgets.isMostlyLeft(s.request):
+		case s.budgets.isMostlyUnspent(s.request):
 			return true
-		case !isPatient:
+		case !mayKeepWaiting:
 			return false
 		}
 		pause := firstBackoff/2 + rand.N(firstBackoff)

@@ -81,11 +81,11 @@ func Idempotent(ctx context.Context) context.Context {
 }
 
 // roundTripCall sends the request of a Call.
-func (t *Transport) roundTripCall(req *http.Request, call *Call) (*http.Response, error) {
-	path := strings.TrimPrefix(req.URL.EscapedPath(), t.config.Addresses[0].EscapedPath())
-	call.transport, call.request = t, newRequest(t.config, req, path, &call.Options)
+func (t *Transport) roundTripCall(httpReq *http.Request, call *Call) (*http.Response, error) {
+	path := strings.TrimPrefix(httpReq.URL.EscapedPath(), t.config.Addresses[0].EscapedPath())
+	call.transport, call.request = t, newRequest(t.config, httpReq, path, &call.Options)
 	defer call.request.body.close()
-	call.result = t.send(req.Context(), call.request)
+	call.result = t.send(httpReq.Context(), call.request)
 	if call.result.res == nil {
 		return nil, call.result.err
 	}
@@ -114,12 +114,12 @@ func (c *Call) NewError(status int, text string, kinds ...error) *StatusError {
 
 // HasUnknownToken finds out whether the agent that was asked last does not know the token of the request.
 func (c *Call) HasUnknownToken(ctx context.Context) bool {
-	r := c.request
+	req := c.request
 	isRefused := func(path string) bool {
-		return errors.Is(r.newTokenProbe(path, r.token).fetch(ctx, c.transport.conns, nil), ErrPermissionDenied)
+		return errors.Is(req.newTokenProbe(path, req.token).fetch(ctx, c.transport.conns, nil), ErrPermissionDenied)
 	}
-	if r.config.Token.hasChanged(r.token) || isRefused("/v1/agent/self") {
+	if req.config.Token.hasChanged(req.token) || isRefused("/v1/agent/self") {
 		return true
 	}
-	return r.config.Region != "" && isRefused(ownTokenPath) // Another region has tokens of its own.
+	return req.config.Region != "" && isRefused(selfTokenPath) // Another region has tokens of its own.
 }

@@ -10,10 +10,10 @@ import (
 // certificateHint returns what to do about a TLS handshake in which one side has refused the other's
 // certificate, or "" for any other error. It looks at the text, because the program's own transport
 // may not keep the type of an error.
-func certificateHint(err error, r *request, conns *connections) string {
+func certificateHint(err error, req *request, conns *connections) string {
 	has := func(text string) bool { return strings.Contains(err.Error(), text) }
 	settings := func(fields, variables string) string {
-		if r.isOwn {
+		if req.isFromLibrary {
 			return fields + " or " + variables
 		}
 		return variables + " (or the same setting in your program)" // It may have no nomad.TLS.
@@ -47,8 +47,8 @@ func (c *connections) hasClientCertificate() bool {
 	var config *tls.Config
 	if c.pool != nil {
 		config = c.config.TLS()
-	} else if own, ok := c.base().(*http.Transport); ok {
-		config = own.TLSClientConfig
+	} else if custom, ok := c.base().(*http.Transport); ok {
+		config = custom.TLSClientConfig
 	}
 	return config != nil && (len(config.Certificates) > 0 || config.GetClientCertificate != nil)
 }

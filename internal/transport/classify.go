@@ -87,23 +87,23 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 		doc, _ := documentOf(start)
 		start = doc.message()
 	}
-	e := r.statusError(res.StatusCode, start, kinds...)
-	e.Body, e.Hint, e.retryAfter, e.hasMark = &text, hint, retryAfter(res.Header), hasMark(res.Header)
+	statusErr := r.statusError(res.StatusCode, start, kinds...)
+	statusErr.Body, statusErr.Hint, statusErr.retryAfter, statusErr.hasMark = &text, hint, retryAfter(res.Header), hasMark(res.Header)
 
 	switch {
-	case res.StatusCode == http.StatusNotFound && r.isFromProxy(res.Header) && !r.isUnmarkedRefusal(e.Message):
-		e.Kinds, e.Hint, e.isFromProxy = []error{ErrUnavailable}, "this response is not from Nomad: a proxy has no route to it", true
+	case res.StatusCode == http.StatusNotFound && r.isFromProxy(res.Header) && !r.isUnmarkedRefusal(statusErr.Message):
+		statusErr.Kinds, statusErr.Hint, statusErr.isFromProxy = []error{ErrUnavailable}, "this response is not from Nomad: a proxy has no route to it", true
 	case res.StatusCode == http.StatusInternalServerError && r.route.hasJob && !r.isMultiregion && isInvalidJob(start):
-		e.addNote(jobIsInvalid)
-	case strings.EqualFold(e.Message, taskAPIFailure):
-		expires, isIdentity := expiry(cmp.Or(r.renewedToken, r.ownToken, r.token))
+		statusErr.addNote(jobIsInvalid)
+	case strings.EqualFold(statusErr.Message, taskAPIFailure):
+		expires, isIdentity := expiry(cmp.Or(r.renewedToken, r.callerToken, r.token))
 		if !isIdentity {
-			e.addNote(tokenMayBeInvalid)
+			statusErr.addNote(tokenMayBeInvalid)
 		} else if !expires.IsZero() && time.Now().After(expires) {
-			e.addNote(identityHasExpired)
+			statusErr.addNote(identityHasExpired)
 		}
 	}
-	return e
+	return statusErr
 }
 
 // isFromProxy reports whether a response lacks Nomad's mark, although the responses of its agent are known to have it. The task API's socket sends no mark.
@@ -112,7 +112,7 @@ func (r *request) isFromProxy(header http.Header) bool {
 		return false
 	}
 	isFromNomad := hasMark(header) || header.Get(indexHeader) != ""
-	return !isFromNomad && (r.agent.hasMark.Load() || r.config.WaitForReady || r.knewNomad)
+	return !isFromNomad && (r.agent.hasMark.Load() || r.config.WaitForReady || r.wasNomadConfirmed)
 }
 
 // isUnmarkedRefusal reports whether the 404 for a write is taken for Nomad's, although it lacks the mark.
@@ -144,9 +144,9 @@ func (e *StatusError) addNote(note string) {
 // Classify says what a response that reports a failure means, and explains it where the agent's message does not. The
 // rules come from recorded responses.
 func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint string) {
-	if m := forwardedStatus.FindStringSubmatch(text); m != nil {
-		status, _ = strconv.Atoi(m[1])
-		text = m[2]
+	if match := forwardedStatus.FindStringSubmatch(text); match != nil {
+		status, _ = strconv.Atoi(match[1])
+		text = match[2]
 	}
 	text = strings.TrimSpace(text)
 	isDenied := status == http.StatusForbidden || strings.HasSuffix(text, "Permission denied") // the error of a file has a small p
@@ -190,7 +190,7 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		return means("", ErrNoLeader, ErrUnavailable)
 	case status == http.StatusInternalServerError && (lostConnection.MatchString(text) || noLeaderYet.MatchString(text)):
 		return means("", ErrUnavailable)
-	case status == http.StatusNotFound && ep.Path == ownTokenPath && invalidToken.MatchString(text): // before Nomad 1.10.1
+	case status == http.StatusNotFound && ep.Path == selfTokenPath && invalidToken.MatchString(text): // before Nomad 1.10.1
 		return means("the ACL token is unknown", ErrInvalidToken, ErrPermissionDenied, ErrNotFound)
 	case status != http.StatusNotFound && invalidToken.MatchString(text):
 		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)

@@ -44,11 +44,11 @@ func (c *Config) Address() string {
 }
 
 // display returns the address of an agent, for people.
-func (c *Config) display(a *agent) string {
-	if a == nil || c.Socket != "" {
+func (c *Config) display(agent *agent) string {
+	if agent == nil || c.Socket != "" {
 		return c.Address()
 	}
-	return a.url.String()
+	return agent.url.String()
 }
 
 // addressOf returns the index of the address that a request is for, and the path below that address. For another host the index is -1. A proxy forwards a
@@ -63,7 +63,7 @@ func (c *Config) addressOf(req *http.Request) (index int, path string) {
 		if !ok || below != "" && below[0] != '/' {
 			below, ok = path, strings.HasPrefix(path, "/v1/")
 		}
-		if ok && (isFor(req, address) || c.Socket != "") {
+		if ok && (targetsAddress(req, address) || c.Socket != "") {
 			return i, below
 		}
 	}
@@ -71,7 +71,7 @@ func (c *Config) addressOf(req *http.Request) (index int, path string) {
 }
 
 // isFor reports whether a request has the scheme and the host of an address.
-func isFor(req *http.Request, address *url.URL) bool {
+func targetsAddress(req *http.Request, address *url.URL) bool {
 	hasOtherHost := req.Host != "" && !strings.EqualFold(req.Host, req.URL.Host)
 	return req.URL.Scheme == address.Scheme && hostOf(req.URL) == hostOf(address) && !hasOtherHost
 }

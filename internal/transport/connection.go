@@ -24,21 +24,21 @@ import (
 
 // connections sends requests through the program's wrappers and the connection pool. A Transport shares it with its copies.
 type connections struct {
-	config ConnConfig
-	client http.Client     // its Transport is the outermost wrapper
-	plain  http.Client     // the same for requests through HTTPClient, whose own http.Client has the cookies and follows most redirects
-	pool   *agentconn.Pool // nil with WithHTTPClient
-	open   context.Context // until the Client is closed
-	close  context.CancelFunc
+	config         ConnConfig
+	client         http.Client     // its Transport is the outermost wrapper
+	externalClient http.Client     // the same for requests through HTTPClient, whose own http.Client has the cookies and follows most redirects
+	pool           *agentconn.Pool // nil with WithHTTPClient
+	lifetime       context.Context // until the Client is closed
+	close          context.CancelFunc
 
 	warnings warnings
 }
 
 func newConnections(config ConnConfig, socket string) (*connections, error) {
-	c := &connections{config: config}
-	c.open, c.close = context.WithCancel(context.Background())
+	conns := &connections{config: config}
+	conns.lifetime, conns.close = context.WithCancel(context.Background())
 	if config.HTTPClient != nil {
-		c.client.Jar = config.HTTPClient.Jar
+		conns.client.Jar = config.HTTPClient.Jar
 	} else {
 		base := cleanhttp.DefaultPooledTransport()
 		base.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -59,41 +59,41 @@ func newConnections(config ConnConfig, socket string) (*connections, error) {
 		if socket != "" {
 			base.Proxy = nil
 		}
-		c.pool = agentconn.New(base, c.tlsConfig, config.MaxConns)
+		conns.pool = agentconn.New(base, conns.tlsConfig, config.MaxConns)
 	}
-	c.client.Transport, c.client.CheckRedirect = c, checkRedirect
+	conns.client.Transport, conns.client.CheckRedirect = conns, checkRedirect
 	for _, wrap := range config.Wrappers {
-		c.client.Transport = wrap(c.client.Transport)
-		if c.client.Transport == nil {
+		conns.client.Transport = wrap(conns.client.Transport)
+		if conns.client.Transport == nil {
 			return nil, errors.New("WithTransport: the function returned nil")
 		}
 	}
-	c.plain = http.Client{Transport: c.client.Transport, CheckRedirect: followOnlyToHTTPS}
-	return c, nil
+	conns.externalClient = http.Client{Transport: conns.client.Transport, CheckRedirect: followOnlyToHTTPS}
+	return conns, nil
 }
 
 // send sends a request once. It sets how the response may be compressed, and keeps the program's own transport from changing that or repeating a write.
-func (c *connections) send(r *request, req *http.Request) (*http.Response, error) {
-	isForeign := c.config.HTTPClient != nil
+func (c *connections) send(req *request, httpReq *http.Request) (*http.Response, error) {
+	hasCustomTransport := c.config.HTTPClient != nil
 	switch {
-	case r.config.Compression && req.Header["Accept-Encoding"] != nil: // Whoever has asked for it decompresses it.
-	case isForeign:
-		req.Header.Set("Accept-Encoding", "identity") // Otherwise an http.Transport asks for gzip.
+	case req.config.Compression && httpReq.Header["Accept-Encoding"] != nil: // Whoever has asked for it decompresses it.
+	case hasCustomTransport:
+		httpReq.Header.Set("Accept-Encoding", "identity") // Otherwise an http.Transport asks for gzip.
 	default:
-		delete(req.Header, "Accept-Encoding") // Agents respond much faster without.
+		delete(httpReq.Header, "Accept-Encoding") // Agents respond much faster without.
 	}
-	if isForeign && r.repeat != always {
-		hideIdempotencyKey(req.Header)
+	if hasCustomTransport && req.repeat != always {
+		hideIdempotencyKey(httpReq.Header)
 	}
-	if r.isOwn {
-		return c.client.Do(req)
+	if req.isFromLibrary {
+		return c.client.Do(httpReq)
 	}
-	return c.plain.Do(req)
+	return c.externalClient.Do(httpReq)
 }
 
 // dial connects to an agent.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	if ctx.Value(nodeKey{}) != nil {
+	if ctx.Value(otherHostKey{}) != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -108,7 +108,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 
 // nodeKey marks a request to another host than the agents. Nomad's official client sends it to a server if no connection can
 // be made soon.
-type nodeKey struct{}
+type otherHostKey struct{}
 
 // tlsConfig returns the TLS configuration of a connection to an agent whose certificate has a name.
 func (c *connections) tlsConfig(name string) *tls.Config {

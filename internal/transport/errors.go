@@ -65,21 +65,21 @@ type StatusError struct {
 
 // Error returns the request, the status, the message and, where it helps, an explanation.
 func (e *StatusError) Error() string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "nomad: %s %s%s:", e.Method, e.Address, e.Path)
+	var builder strings.Builder
+	fmt.Fprintf(&builder, "nomad: %s %s%s:", e.Method, e.Address, e.Path)
 	if e.StatusCode < 200 || e.StatusCode > 299 {
-		fmt.Fprintf(&b, " %d", e.StatusCode)
+		fmt.Fprintf(&builder, " %d", e.StatusCode)
 	}
 	if text := cmp.Or(e.Message, http.StatusText(e.StatusCode)); text != "" {
-		b.WriteString(" " + text)
+		builder.WriteString(" " + text)
 	}
 	if e.Hint != "" {
-		b.WriteString(": " + e.Hint)
+		builder.WriteString(": " + e.Hint)
 	}
 	if e.Is(ErrOutcomeUnknown) && len(e.Kinds) > 1 { // The message alone would read like a refusal.
-		b.WriteString(": " + outcomeUnknown)
+		builder.WriteString(": " + outcomeUnknown)
 	}
-	return b.String()
+	return builder.String()
 }
 
 // Is reports whether the response means target.
@@ -126,9 +126,9 @@ func (f failure) Unwrap() error        { return f.error }
 func (f failure) Timeout() bool { return errors.Is(f.error, context.DeadlineExceeded) }
 
 // failures are why none of several agents has responded. The first one says what has become of the request.
-type failures []error
+type failoverErrors []error
 
-func (f failures) Error() string {
+func (f failoverErrors) Error() string {
 	texts := make([]string, len(f))
 	for i, err := range f {
 		texts[i] = strings.TrimPrefix(err.Error(), "nomad: ")
@@ -136,10 +136,10 @@ func (f failures) Error() string {
 	return "nomad: none of the agents can be used: " + strings.Join(texts, "; ")
 }
 
-func (f failures) Unwrap() error { return f[0] }
+func (f failoverErrors) Unwrap() error { return f[0] }
 
 // errLeft is why a request ends that waits for an agent which has been left.
-var errLeft = errors.New("nomad: another agent is in use")
+var errAgentSwitched = errors.New("nomad: another agent is in use")
 
 // errLocalAgentIsBack is why a Client leaves an agent that works.
 var errLocalAgentIsBack = errors.New("nomad: the client agent at the first address works again")

@@ -39,7 +39,7 @@ func secretsOf(header http.Header) (secrets []string) {
 			continue
 		}
 		for _, value := range values {
-			parts := strings.FieldsFunc(value, func(r rune) bool { return r == ' ' || r == ';' })
+			parts := strings.FieldsFunc(value, func(char rune) bool { return char == ' ' || char == ';' })
 			for _, part := range append(parts, value) {
 				if len(part) >= 6 { // a shorter one would remove words from every message
 					secrets = append(secrets, part)

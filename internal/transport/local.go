@@ -47,7 +47,7 @@ func (m *monitor) returnToLocalAgent() {
 		return
 	}
 	if m.local.isClient {
-		m.move(first, errLocalAgentIsBack)
+		m.switchTo(first, errLocalAgentIsBack)
 	} else if m.local.probe.isDue(probeInterval) {
 		m.probeRole(first)
 	}
@@ -67,8 +67,8 @@ func (m *monitor) probeRole(first *agent) {
 // awaitsLocalAgent reports whether a probe that may lead back to the first address has just begun,
 // and is likely to end soon because the last one did.
 func (m *monitor) awaitsLocalAgent() bool {
-	endsSoon := func(p *probe) bool {
-		return p.isRunning && time.Since(p.began) < lateAfter && p.ended.Sub(p.asked) < lateAfter
+	endsSoon := func(probe *probe) bool {
+		return probe.isRunning && time.Since(probe.began) < lateAfter && probe.ended.Sub(probe.resultBegan) < lateAfter
 	}
 	first := m.region.given[0]
 	return m.mayReturn() && !first.isSuspect() && (endsSoon(&first.probe) || endsSoon(&m.local.probe))

@@ -14,34 +14,34 @@ var unknownServer = regexp.MustCompile(`(?i)^(?:rpc error: |RPC Error:: \d{3},)*
 
 // explainMissing finds out whether a region or a server that an agent cannot find exists. Nomad uses
 // the same message for one that is down and for one that never existed.
-func (t *Transport) explainMissing(a *attempt, err error) error {
-	r := a.request
+func (t *Transport) explainMissing(attempt *attempt, err error) error {
+	req := attempt.request
 	response, ok := errors.AsType[*StatusError](err)
-	if !ok || a.agent == nil {
+	if !ok || attempt.agent == nil {
 		return err
 	}
-	ctx := r.original.Context()
-	region := cmp.Or(r.targetRegion(), r.jobRegion)
+	ctx := req.original.Context()
+	region := cmp.Or(req.targetRegion(), req.jobRegion)
 	explained := *response
 	server := unknownServer.FindStringSubmatch(response.Message)
 	switch {
-	case server != nil && r.knewNomad:
-		if g := t.monitor.gossip(ctx, r); g.failed[server[1]] {
+	case server != nil && req.wasNomadConfirmed:
+		if members := t.monitor.gossip(ctx, req); members.failed[server[1]] {
 			explained.addNote(serverHasFailed)
-		} else if g.isUnavailable {
+		} else if members.isUnavailable {
 			explained.addNote(serverMayBeDown)
 		}
 	case !isNoPath(err):
 		return err
-	case region == "" && r.route.isAgentEndpoint():
+	case region == "" && req.route.isAgentEndpoint():
 		// Such a request involves no other region, so this is a client agent whose configuration
 		// names a region that its servers do not know.
 		explained.addNote(regionIsMissing)
-	case region == "", r.isMultiregion:
+	case region == "", req.isMultiregion:
 		// The missing region is the authoritative one, or any of those that the job names.
-	case t.monitor.regionExists(ctx, r, region):
+	case t.monitor.regionExists(ctx, req, region):
 		explained.addNote(regionIsDown)
-	case t.monitor.gossip(ctx, r).isComplete:
+	case t.monitor.gossip(ctx, req).isComplete:
 		explained.addNote(regionIsMissing)
 	default:
 		explained.Hint = "the region does not exist, or all its servers are down"
@@ -72,18 +72,18 @@ type memberList struct {
 }
 
 func (list *memberList) gossip() gossip {
-	g := gossip{regions: map[string]bool{}, failed: map[string]bool{}, isComplete: len(list.Members) > 0}
+	summary := gossip{regions: map[string]bool{}, failed: map[string]bool{}, isComplete: len(list.Members) > 0}
 	for _, member := range list.Members {
-		g.regions[member.Tags.Region] = true
+		summary.regions[member.Tags.Region] = true
 		if member.Status == "failed" {
-			g.failed[member.Name] = true
-			g.failed[member.Tags.ID] = true
+			summary.failed[member.Name] = true
+			summary.failed[member.Tags.ID] = true
 		}
 		if expected, _ := strconv.Atoi(member.Tags.Expect); expected > 1 && len(list.Members) == 1 {
-			g.isComplete = false
+			summary.isComplete = false
 		}
 	}
-	return g
+	return summary
 }
 
 // membersProbe is the probe that reads the list of members with one token, and its last result.
@@ -94,50 +94,50 @@ type membersProbe struct {
 
 // gossip returns a recent list of members. Only requests with the same token share it, because not
 // every token may read it. Requests call it.
-func (m *monitor) gossip(ctx context.Context, r *request) gossip {
+func (m *monitor) gossip(ctx context.Context, req *request) gossip {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.members, func(_ string, p *membersProbe) bool { return p.isDue(recent) })
-	token := cmp.Or(r.ownToken, r.token)
-	p := m.members[token]
-	if p == nil {
+	maps.DeleteFunc(m.members, func(_ string, members *membersProbe) bool { return members.isDue(maxResultAge) })
+	token := cmp.Or(req.callerToken, req.token)
+	members := m.members[token]
+	if members == nil {
 		if m.members == nil { // Few Clients ever need it.
 			m.members = map[string]*membersProbe{}
 		}
-		p = new(membersProbe)
-		m.members[token] = p
-		m.probeMembers(p, r)
+		members = new(membersProbe)
+		m.members[token] = members
+		m.probeMembers(members, req)
 	}
-	for p.isRunning {
-		if m.wait(ctx, r) != nil {
+	for members.isRunning {
+		if m.wait(ctx, req) != nil {
 			return gossip{isUnavailable: true}
 		}
 	}
-	return p.gossip
+	return members.gossip
 }
 
 // probeMembers reads the list of members on behalf of a request.
-func (m *monitor) probeMembers(p *membersProbe, r *request) {
+func (m *monitor) probeMembers(members *membersProbe, req *request) {
 	var list memberList
-	probe := r.newProbe(membersPath, "")
-	probe.region, probe.MaxSize = "", cmp.Or(r.config.MaxResponseSize, largeResponse)
-	m.start(&p.probe, func() error { return m.ask(probe, probeTimeout, &list) }, func() {
-		p.gossip.isUnavailable = errors.Is(p.err, ErrUnavailable)
-		if p.err == nil {
-			p.gossip = list.gossip()
+	probe := req.newProbe(membersPath, "")
+	probe.region, probe.MaxSize = "", cmp.Or(req.config.MaxResponseSize, largeResponse)
+	m.start(&members.probe, func() error { return m.fetchFromAgentInUse(probe, probeTimeout, &list) }, func() {
+		members.gossip.isUnavailable = errors.Is(members.err, ErrUnavailable)
+		if members.err == nil {
+			members.gossip = list.gossip()
 		}
 	})
 }
 
 // regionExists reports whether a region is known to exist, because it has responded
 // before or has servers in the list of members. Requests call it.
-func (m *monitor) regionExists(ctx context.Context, r *request, name string) bool {
+func (m *monitor) regionExists(ctx context.Context, req *request, name string) bool {
 	note := func(isListed bool) bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		s := m.leaderOf(name)
-		s.exists = s.exists || isListed
-		return s.exists
+		state := m.leaderOf(name)
+		state.exists = state.exists || isListed
+		return state.exists
 	}
-	return note(false) || note(m.gossip(ctx, r).regions[name])
+	return note(false) || note(m.gossip(ctx, req).regions[name])
 }

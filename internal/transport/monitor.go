@@ -28,9 +28,9 @@ const (
 //
 // Methods whose comment does not say that a request calls them need mu to be held.
 type monitor struct {
-	conns     *connections
-	hasChoice bool                  // there can be more than one agent
-	inUse     atomic.Pointer[agent] // it changes only under mu
+	conns           *connections
+	hasAlternatives bool                  // there can be more than one agent
+	inUse           atomic.Pointer[agent] // it changes only under mu
 
 	mu       sync.Mutex
 	region   region
@@ -48,7 +48,7 @@ type monitor struct {
 
 	local localAgent
 
-	logging int // how many warnings are being logged
+	pendingWarnings int // how many warnings are being logged
 
 	isComparing bool      // the agent in use was probed, and it is not yet decided whether it stays in use
 	behindSince time.Time // since when another agent does better than the one in use
@@ -59,22 +59,22 @@ type monitor struct {
 }
 
 func newMonitor(config *Config, conns *connections) *monitor {
-	m := &monitor{
-		conns: conns, hasChoice: len(config.Addresses) > 1 || config.Discovery != nil, config: config,
+	mon := &monitor{
+		conns: conns, hasAlternatives: len(config.Addresses) > 1 || config.Discovery != nil, config: config,
 		region: newRegion(config, conns.config.TLSName), leaders: map[string]*leaderState{}, attempts: map[*attempt]struct{}{},
 	}
-	m.inUse.Store(m.region.given[0])
-	return m
+	mon.inUse.Store(mon.region.given[0])
+	return mon
 }
 
 // isNomad reports whether it is known that Nomad is behind the addresses. Until then a single address gets no probes, because it may be mistyped, and the
 // fake agents of tests do not expect any. Requests call it.
-func (m *monitor) isNomad(config *Config) bool {
+func (m *monitor) isNomadConfirmed(config *Config) bool {
 	if config.WaitForReady || config.Socket != "" || m.inUse.Load().hasMark.Load() {
 		return true
 	}
-	for _, a := range m.region.given {
-		if a.hasMark.Load() {
+	for _, agent := range m.region.given {
+		if agent.hasMark.Load() {
 			return true
 		}
 	}
@@ -82,17 +82,17 @@ func (m *monitor) isNomad(config *Config) bool {
 }
 
 // mayWait reports whether a request waits through an outage. Requests call it.
-func (m *monitor) mayWait(r *request) bool {
-	return !r.failsFast && r.config.Retries > 0 && m.isNomad(r.config)
+func (m *monitor) mayWait(req *request) bool {
+	return !req.failsFast && req.config.Retries > 0 && m.isNomadConfirmed(req.config)
 }
 
 // probe is the state of a probe that the monitor sends for all requests at once.
 type probe struct {
-	isRunning bool
-	began     time.Time // when the last run began
-	ended     time.Time // when the last run ended; zero before that
-	asked     time.Time // when the last run that has ended began
-	err       error     // what that run has returned
+	isRunning   bool
+	began       time.Time // when the last run began
+	ended       time.Time // when the last run ended; zero before that
+	resultBegan time.Time // when the last run that has ended began
+	err         error     // what that run has returned
 }
 
 // isDue reports whether the probe has to run for a result that is younger than maxAge.
@@ -101,62 +101,62 @@ func (p *probe) isDue(maxAge time.Duration) bool {
 }
 
 // hasMissed reports whether the last run of the probe has ended without a response.
-func (p *probe) hasMissed() bool { return p.err != nil && !isResponse(p.err) }
+func (p *probe) gotNoResponse() bool { return p.err != nil && !isResponse(p.err) }
 
 // start runs a probe in the background, and then calls apply with mu held. The probe goes on if the requests that wait for it end, so it needs a timeout.
-func (m *monitor) start(p *probe, run func() error, apply func()) {
-	if m.conns.open.Err() != nil {
+func (m *monitor) start(probe *probe, run func() error, apply func()) {
+	if m.conns.lifetime.Err() != nil {
 		return
 	}
-	p.isRunning, p.began = true, time.Now()
+	probe.isRunning, probe.began = true, time.Now()
 	go func() {
 		err := run()
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		p.isRunning, p.ended, p.asked, p.err = false, time.Now(), p.began, err
+		probe.isRunning, probe.ended, probe.resultBegan, probe.err = false, time.Now(), probe.began, err
 		apply()
 		m.update()
 	}()
 }
 
 // wait releases mu until the next update. It returns an error if the request's context has ended or the Client is closed.
-func (m *monitor) wait(ctx context.Context, r *request) error {
+func (m *monitor) wait(ctx context.Context, req *request) error {
 	if m.changed == nil {
 		m.changed = make(chan struct{})
 	}
 	changed := m.changed
-	m.addDemand(r, 1)
+	m.addDemand(req, 1)
 	m.tickIn(shortTick)
 	m.mu.Unlock()
 	select {
 	case <-changed:
 	case <-ctx.Done():
-	case <-m.conns.open.Done():
+	case <-m.conns.lifetime.Done():
 	}
 	m.mu.Lock()
-	m.addDemand(r, -1)
-	if ctx.Err() == nil && m.conns.open.Err() != nil {
+	m.addDemand(req, -1)
+	if ctx.Err() == nil && m.conns.lifetime.Err() != nil {
 		return ErrClosed
 	}
 	return Cause(ctx)
 }
 
-func (m *monitor) addDemand(r *request, n int) {
-	if !r.isProbe {
-		m.demand += n
+func (m *monitor) addDemand(req *request, delta int) {
+	if !req.isProbe {
+		m.demand += delta
 	}
 }
 
 // tickIn makes sure that there is an update within some time, if a request needs the monitor.
-func (m *monitor) tickIn(d time.Duration) {
+func (m *monitor) tickIn(delay time.Duration) {
 	if m.demand > 0 {
-		m.wakeIn(d)
+		m.wakeIn(delay)
 	}
 }
 
 // wakeIn makes sure that there is an update within some time.
-func (m *monitor) wakeIn(d time.Duration) {
-	at := time.Now().Add(d)
+func (m *monitor) wakeIn(delay time.Duration) {
+	at := time.Now().Add(delay)
 	if !m.nextTick.IsZero() && !m.nextTick.After(at) {
 		return
 	}
@@ -164,7 +164,7 @@ func (m *monitor) wakeIn(d time.Duration) {
 		m.timer.Stop()
 	}
 	m.nextTick = at
-	m.timer = time.AfterFunc(d, func() {
+	m.timer = time.AfterFunc(delay, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.nextTick = time.Time{}
@@ -174,12 +174,12 @@ func (m *monitor) wakeIn(d time.Duration) {
 
 // update acts on what is known now, and wakes the requests that wait. It runs after each probe and at each tick.
 func (m *monitor) update() {
-	if m.demand > 0 && m.conns.open.Err() == nil {
-		m.compare()
+	if m.demand > 0 && m.conns.lifetime.Err() == nil {
+		m.compareAgents()
 		now, tick := time.Now(), longTick
-		for a := range m.attempts {
-			m.review(a, now)
-			if !a.request.mayTakeLong() || a.agent.probe.isRunning || m.isComparing {
+		for attempt := range m.attempts {
+			m.review(attempt, now)
+			if !attempt.request.mayTakeLong() || attempt.agent.probe.isRunning || m.isComparing {
 				tick = shortTick
 			}
 		}
@@ -192,68 +192,68 @@ func (m *monitor) update() {
 }
 
 // watch begins to watch an attempt, if the monitor can do something for it. Requests call it.
-func (m *monitor) watch(a *attempt) {
-	r := a.request
-	if a.agent == nil || r.pinned != nil || !m.hasChoice && !m.resendsAfterElection(r) {
+func (m *monitor) watch(attempt *attempt) {
+	req := attempt.request
+	if attempt.agent == nil || req.pinned != nil || !m.hasAlternatives && !m.resendsAfterElection(req) {
 		return
 	}
-	a.monitor, a.ticket.HasAlternative = m, m.hasChoice || r.isProbe
+	attempt.monitor, attempt.ticket.HasAlternative = m, m.hasAlternatives || req.isProbe
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.attempts[a] = struct{}{}
-	m.addDemand(r, 1)
+	m.attempts[attempt] = struct{}{}
+	m.addDemand(req, 1)
 	m.tickIn(shortTick)
 }
 
 // opened notes that the stream of an attempt has begun, and returns an error if it has been ended just before. A stream that has an end is read to that end,
 // whatever happens. Requests call it, also on a nil monitor.
-func (m *monitor) opened(a *attempt) error {
+func (m *monitor) noteStreamOpened(attempt *attempt) error {
 	if m == nil {
 		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	a.isOpen = true
-	if !a.request.route.follows {
-		m.remove(a)
+	attempt.isOpen = true
+	if !attempt.request.route.follows {
+		m.remove(attempt)
 	}
-	return Cause(a.ctx)
+	return Cause(attempt.ctx)
 }
 
 // forget stops watching an attempt. Requests call it, also on a nil monitor.
-func (m *monitor) forget(a *attempt) {
+func (m *monitor) forget(attempt *attempt) {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.remove(a)
+	m.remove(attempt)
 }
 
-func (m *monitor) remove(a *attempt) {
-	if _, ok := m.attempts[a]; ok {
-		delete(m.attempts, a)
-		m.addDemand(a.request, -1)
+func (m *monitor) remove(attempt *attempt) {
+	if _, ok := m.attempts[attempt]; ok {
+		delete(m.attempts, attempt)
+		m.addDemand(attempt.request, -1)
 	}
 }
 
 // review probes what an attempt waits for, and ends the attempt if it would wait in vain.
-func (m *monitor) review(a *attempt, now time.Time) {
-	if a.ctx.Err() != nil {
-		m.remove(a)
+func (m *monitor) review(attempt *attempt, now time.Time) {
+	if attempt.ctx.Err() != nil {
+		m.remove(attempt)
 		return
 	}
-	if m.hasChoice {
-		m.reviewAgent(a, now)
+	if m.hasAlternatives {
+		m.reviewAgent(attempt, now)
 	}
-	if m.resendsAfterElection(a.request) {
-		m.reviewLeader(a, now)
+	if m.resendsAfterElection(attempt.request) {
+		m.reviewLeader(attempt, now)
 	}
 }
 
 // report tells the monitor what has come of an attempt. Requests call it.
-func (m *monitor) report(r *request, last result) {
-	if r.pinned != nil { // That agent says nothing about the one in use.
+func (m *monitor) report(req *request, last result) {
+	if req.pinned != nil { // That agent says nothing about the one in use.
 		return
 	}
 	m.mu.Lock()
@@ -261,14 +261,14 @@ func (m *monitor) report(r *request, last result) {
 	switch {
 	case errors.Is(last.err, ErrUnavailable):
 		last.agent.noteFailure(last.err)
-		if last.agent.isLost {
+		if last.agent.seemsDown {
 			last.agent.servedAt = time.Time{}
 		}
-		m.leaderOf(r.targetRegion()).addFailure(r, r.wrap(last.err))
+		m.leaderOf(req.targetRegion()).addFailure(req, req.wrap(last.err))
 	case last.err == nil:
-		last.agent.servedAt, m.config, m.hasSucceeded = time.Now(), r.config, true
-		if last.res.Header.Get(indexHeader) != "" && !r.route.isLocal { // Only servers know an index.
-			m.leaderOf(r.targetRegion()).addSuccess(r, last.took)
+		last.agent.servedAt, m.config, m.hasSucceeded = time.Now(), req.config, true
+		if last.res.Header.Get(indexHeader) != "" && !req.route.isLocal { // Only servers know an index.
+			m.leaderOf(req.targetRegion()).addSuccess(req, last.took)
 		}
 	}
 }

@@ -16,20 +16,20 @@ const (
 	failureMemory = 30 * time.Second
 
 	// lateForLeader is how long a read waits before the monitor looks for a new leader.
-	lateForLeader = time.Second
+	leaderCheckAfter = time.Second
 )
 
 // leaderState is what is known about a region and its leader.
 type leaderState struct {
 	usedAt time.Time
 
-	ofLeader outageState // for the requests that need the leader
-	ofServer outageState // for the requests that any server can answer, such as stale reads
+	leaderOutage outageState // for the requests that need the leader
+	serverOutage outageState // for the requests that any server can answer, such as stale reads
 
-	name     probe // which leader the agent in use names
-	leader   string
-	namedAt  time.Time // when an agent has last named one, or has said that there is none
-	newSince time.Time // when another leader was last seen
+	nameProbe probe // which leader the agent in use names
+	leader    string
+	namedAt   time.Time // when an agent has last named one, or has said that there is none
+	changedAt time.Time // when another leader was last seen
 
 	exists bool // the region has responded, or was in the list of members
 }
@@ -41,7 +41,7 @@ type leaderState struct {
 // reason to probe. So an outage needs no end, and a region or a path that fails holds back no
 // requests for others.
 type outageState struct {
-	reachable   probe
+	probe       probe
 	outage      error     // what that probe has shown, or nil
 	endedAt     time.Time // when the last outage ended
 	isReady     bool      // there was no outage at some time
@@ -51,12 +51,12 @@ type outageState struct {
 }
 
 // outageOf returns the state of the kind of outage that would keep a request from succeeding.
-func (m *monitor) outageOf(r *request) *outageState {
-	s := m.leaderOf(r.targetRegion())
-	if r.awaitsLeader() {
-		return &s.ofLeader
+func (m *monitor) outageOf(req *request) *outageState {
+	state := m.leaderOf(req.targetRegion())
+	if req.awaitsLeader() {
+		return &state.leaderOutage
 	}
-	return &s.ofServer
+	return &state.serverOutage
 }
 
 // awaitsLeader reports whether a request can only succeed when there is a leader. Agents can need
@@ -65,15 +65,15 @@ func (r *request) awaitsLeader() bool { return r.needsLeader() || r.hasLackedLea
 
 // leaderOf returns the state of a region. It forgets regions that were not found and are not used any more.
 func (m *monitor) leaderOf(region string) *leaderState {
-	s := m.leaders[region]
-	if s == nil {
+	state := m.leaders[region]
+	if state == nil {
 		maps.DeleteFunc(m.leaders, func(name string, old *leaderState) bool {
 			return name != "" && !old.exists && time.Since(old.usedAt) > 2*failureMemory
 		})
-		s = &leaderState{usedAt: time.Now()}
-		m.leaders[region] = s
+		state = &leaderState{usedAt: time.Now()}
+		m.leaders[region] = state
 	}
-	return s
+	return state
 }
 
 func (s *outageState) addFailure(reason error) {
@@ -87,7 +87,7 @@ func (s *outageState) addFailure(reason error) {
 
 // isBeingProbed reports whether there is an outage, and requests are waiting for its end.
 func (s *outageState) isBeingProbed() bool {
-	return s.outage != nil && !s.reachable.isDue(2*probePause)
+	return s.outage != nil && !s.probe.isDue(2*probePause)
 }
 
 // end notes that there is no outage.
@@ -102,23 +102,23 @@ func (s *outageState) end() {
 
 // addFailure notes that a request has failed. If that is because no server could be reached, the
 // leader cannot be reached either.
-func (s *leaderState) addFailure(r *request, reason error) {
+func (s *leaderState) addFailure(req *request, reason error) {
 	s.usedAt = time.Now()
-	s.ofLeader.addFailure(reason)
-	if !r.awaitsLeader() {
-		s.ofServer.addFailure(reason)
+	s.leaderOutage.addFailure(reason)
+	if !req.awaitsLeader() {
+		s.serverOutage.addFailure(reason)
 	}
 }
 
 // addSuccess notes that a server has answered a request that took some time. A slow response can
 // come from a leader that is gone by now.
-func (s *leaderState) addSuccess(r *request, took time.Duration) {
+func (s *leaderState) addSuccess(req *request, took time.Duration) {
 	s.exists = true
-	if took <= time.Since(s.ofServer.lastFailure) {
-		s.ofServer.end()
+	if took <= time.Since(s.serverOutage.lastFailure) {
+		s.serverOutage.end()
 	}
-	if r.needsLeader() && took <= time.Since(s.ofLeader.lastFailure) {
-		s.ofLeader.end()
+	if req.needsLeader() && took <= time.Since(s.leaderOutage.lastFailure) {
+		s.leaderOutage.end()
 	}
 }
 
@@ -131,7 +131,7 @@ func (s *outageState) isInDoubt(config *Config) bool {
 func (s *leaderState) noteLeader(leader string) {
 	if leader != "" && leader != s.leader {
 		if time.Since(s.namedAt) <= 2*probeInterval {
-			s.newSince = time.Now()
+			s.changedAt = time.Now()
 		}
 		s.leader = leader
 	}
@@ -139,46 +139,46 @@ func (s *leaderState) noteLeader(leader string) {
 }
 
 // suspectsOutage reports whether there may be an outage in the region of a request. Requests call it.
-func (m *monitor) suspectsOutage(r *request) bool {
+func (m *monitor) suspectsOutage(req *request) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.outageOf(r).isInDoubt(r.config)
+	return m.outageOf(req).isInDoubt(req.config)
 }
 
 // hasRecovered reports whether an outage or an election has ended during a request. A short election
 // shows only in the leader's name, because servers hold the probe until it is over. Requests call it.
-func (m *monitor) hasRecovered(r *request) bool {
+func (m *monitor) hasRecovered(req *request) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := m.outageOf(r)
-	hasNewLeader := r.began.Before(m.leaderOf(r.targetRegion()).newSince)
-	return s.outage == nil && (r.began.Before(s.endedAt) || hasNewLeader)
+	state := m.outageOf(req)
+	hasNewLeader := req.began.Before(m.leaderOf(req.targetRegion()).changedAt)
+	return state.outage == nil && (req.began.Before(state.endedAt) || hasNewLeader)
 }
 
 // errNoProbeResult stands for the reason of an outage before there is one.
 var errNoProbeResult = errors.New("the leader has not responded to a probe yet")
 
 // awaitLeader waits up to limit while the region of a request is in an outage. It returns nil if there is none, or else what has failed last. Requests call it.
-func (m *monitor) awaitLeader(ctx context.Context, r *request, limit time.Duration) error {
+func (m *monitor) awaitLeader(ctx context.Context, req *request, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s, asked := m.outageOf(r), time.Now()
-	for s.isInDoubt(r.config) {
-		isCurrent := !s.reachable.isRunning && s.reachable.ended.After(asked.Add(-probePause))
-		if isCurrent && s.outage == nil {
+	state, calledAt := m.outageOf(req), time.Now()
+	for state.isInDoubt(req.config) {
+		isCurrent := !state.probe.isRunning && state.probe.ended.After(calledAt.Add(-probePause))
+		if isCurrent && state.outage == nil {
 			break
 		}
 		// While no server responds, there is no point in asking for the leader too.
-		servers := &m.leaderOf(r.targetRegion()).ofServer
-		if s != servers && servers.isBeingProbed() {
-			s.outage = servers.outage
-		} else if s.reachable.isDue(probePause) {
-			m.probeReachable(s, r)
+		servers := &m.leaderOf(req.targetRegion()).serverOutage
+		if state != servers && servers.isBeingProbed() {
+			state.outage = servers.outage
+		} else if state.probe.isDue(probePause) {
+			m.probeReachable(state, req)
 		}
-		if m.wait(ctx, r) != nil {
-			return cmp.Or(s.reason, errNoProbeResult)
+		if m.wait(ctx, req) != nil {
+			return cmp.Or(state.reason, errNoProbeResult)
 		}
 	}
 	return nil
@@ -186,18 +186,18 @@ func (m *monitor) awaitLeader(ctx context.Context, r *request, limit time.Durati
 
 // probeReachable sends a probe that takes the same way as a request. If the request needs the leader,
 // so does the probe, because servers go on naming a leader for a second or two after it has died.
-func (m *monitor) probeReachable(s *outageState, r *request) {
+func (m *monitor) probeReachable(state *outageState, req *request) {
 	query := stale
-	if r.awaitsLeader() {
+	if req.awaitsLeader() {
 		query = ""
 	}
-	probe := r.newProbe(leaderPath, query)
+	probe := req.newProbe(leaderPath, query)
 	probe.class, probe.failsFast = read, false // It is sent again when there is a new leader.
 	var body []byte
-	m.start(&s.reachable, func() error {
-		return m.ask(probe, leaderWait+time.Second, &body) // An agent without a leader says so within that time.
+	m.start(&state.probe, func() error {
+		return m.fetchFromAgentInUse(probe, leaderWait+time.Second, &body) // An agent without a leader says so within that time.
 	}, func() {
-		err, region := s.reachable.err, m.leaderOf(probe.targetRegion())
+		err, region := state.probe.err, m.leaderOf(probe.targetRegion())
 		region.usedAt = time.Now()
 
 		// The monitor must learn of a new leader before it lets the waiting requests go. Otherwise it
@@ -206,15 +206,15 @@ func (m *monitor) probeReachable(s *outageState, r *request) {
 		if json.Unmarshal(body, &leader) == nil {
 			region.noteLeader(leader)
 		}
-		if s.isOutage(err, probe.config, region.exists) {
-			s.outage = err
-			s.addFailure(err)
+		if state.isOutage(err, probe.config, region.exists) {
+			state.outage = err
+			state.addFailure(err)
 			return
 		}
 		if isDeniedByProxy(err) || isProxyNotFound(err) {
 			m.warnOfRefusedProbe(probe.config, err)
 		}
-		s.end()
+		state.end()
 	})
 }
 
@@ -239,18 +239,18 @@ func (s *outageState) isOutage(err error, config *Config, regionExists bool) boo
 }
 
 // probeName asks the agent in use which leader it names, unless the result is younger than maxAge.
-func (m *monitor) probeName(s *leaderState, r *request, maxAge time.Duration) {
-	if !s.name.isDue(maxAge) {
+func (m *monitor) probeName(state *leaderState, req *request, maxAge time.Duration) {
+	if !state.nameProbe.isDue(maxAge) {
 		return
 	}
 	var leader string
-	probe := r.newProbe(leaderPath, stale)
-	m.start(&s.name, func() error { return m.ask(probe, probeTimeout, &leader) }, func() {
-		if s.name.err == nil {
-			s.noteLeader(leader)
+	probe := req.newProbe(leaderPath, stale)
+	m.start(&state.nameProbe, func() error { return m.fetchFromAgentInUse(probe, probeTimeout, &leader) }, func() {
+		if state.nameProbe.err == nil {
+			state.noteLeader(leader)
 		}
-		if s.name.err == nil && leader == "" && m.hasChoice && m.demand > 0 { // The agent may be cut off.
-			m.probeAgent(m.inUse.Load(), recent)
+		if state.nameProbe.err == nil && leader == "" && m.hasAlternatives && m.demand > 0 { // The agent may be cut off.
+			m.probeAgent(m.inUse.Load(), maxResultAge)
 		}
 	})
 }
@@ -258,56 +258,56 @@ func (m *monitor) probeName(s *leaderState, r *request, maxAge time.Duration) {
 // probeNow returns nil if a probe that begins now or later shows that there is no outage. During a
 // known outage it returns that at once. reason is the failure of the request that has raised the
 // question, if any. Requests call it.
-func (m *monitor) probeNow(ctx context.Context, r *request, reason error) error {
+func (m *monitor) probeNow(ctx context.Context, req *request, reason error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s, asked := m.outageOf(r), time.Now()
-	s.reason = cmp.Or(reason, s.reason)
-	if s.outage != nil && !s.reachable.isDue(probePause) {
-		return s.outage
+	state, calledAt := m.outageOf(req), time.Now()
+	state.reason = cmp.Or(reason, state.reason)
+	if state.outage != nil && !state.probe.isDue(probePause) {
+		return state.outage
 	}
-	for s.reachable.asked.Before(asked) {
-		if s.reachable.isDue(shortTick) {
-			m.probeReachable(s, r)
+	for state.probe.resultBegan.Before(calledAt) {
+		if state.probe.isDue(shortTick) {
+			m.probeReachable(state, req)
 		}
-		if err := m.wait(ctx, r); err != nil {
+		if err := m.wait(ctx, req); err != nil {
 			return err
 		}
 	}
-	return s.reachable.err
+	return state.probe.err
 }
 
 // resendsAfterElection reports whether a request whose response is late is sent again when there is a new leader. The agent may have passed it on to a leader
 // that hangs, and takes up to 40 s to notice that.
-func (m *monitor) resendsAfterElection(r *request) bool {
-	return r.repeat == always && r.needsLeader() && !r.isStream && (m.hasChoice || m.mayWait(r))
+func (m *monitor) resendsAfterElection(req *request) bool {
+	return req.repeat == always && req.needsLeader() && !req.isStream && (m.hasAlternatives || m.mayWait(req))
 }
 
 // reviewLeader looks for a new leader while the response to an attempt is late, and ends the attempt if there is one.
-func (m *monitor) reviewLeader(a *attempt, now time.Time) {
-	r := a.request
-	if now.Sub(a.began) < lateForLeader || a.hasResponse.Load() || now.After(r.deadline) {
+func (m *monitor) reviewLeader(attempt *attempt, now time.Time) {
+	req := attempt.request
+	if now.Sub(attempt.began) < leaderCheckAfter || attempt.hasResponse.Load() || now.After(req.deadline) {
 		return
 	}
-	s := m.leaderOf(r.targetRegion())
-	if s.newSince.After(a.began) || m.leaderOf("").newSince.After(a.began) {
-		a.cancel(&cause{err: errNewLeader})
-	} else if r.blocking == 0 {
-		m.probeName(s, r, lateForLeader/2)
+	state := m.leaderOf(req.targetRegion())
+	if state.changedAt.After(attempt.began) || m.leaderOf("").changedAt.After(attempt.began) {
+		attempt.cancel(&cause{err: errNewLeader})
+	} else if req.blocking == 0 {
+		m.probeName(state, req, leaderCheckAfter/2)
 	}
 }
 
 // ask sends a probe about a region to the agent in use. It is called without mu.
-func (m *monitor) ask(probe *request, timeout time.Duration, out any) error {
-	ctx, cancel := WithTimeout(m.conns.open, timeout)
+func (m *monitor) fetchFromAgentInUse(probe *request, timeout time.Duration, out any) error {
+	ctx, cancel := WithTimeout(m.conns.lifetime, timeout)
 	defer cancel()
 	to, err := m.pick(ctx, probe)
 	if err == nil {
-		probe.knewNomad = m.isNomad(probe.config)
-		a := newAttempt(ctx, probe, to)
-		a.ticket.SkipsQueue = true
-		m.watch(a)
-		err = a.fetch(m.conns, out)
+		probe.wasNomadConfirmed = m.isNomadConfirmed(probe.config)
+		attempt := newAttempt(ctx, probe, to)
+		attempt.ticket.SkipsQueue = true
+		m.watch(attempt)
+		err = attempt.fetch(m.conns, out)
 	}
 	if err == nil && to.wasStopping() { // Such an agent still passes on half of all requests.
 		err = probe.wrap(failure{error: errStopping, temporary: true})

@@ -90,7 +90,7 @@ func (r *request) withOutcome(err error) error {
 
 // forOtherClients returns the result of a request through HTTPClient. Nomad's official client keeps only the status and the body of a response for Classify,
 // so what they do not say is added to the body. That does not help with a 404 or a 409, which it takes for an answer. These become errors.
-func (r *request) forOtherClients(last result) (*http.Response, error) {
+func (r *request) forExternalClient(last result) (*http.Response, error) {
 	res, response := last.res, &StatusError{}
 	if res == nil {
 		return nil, r.withOutcome(r.withAgent(last.err))

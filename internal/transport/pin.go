@@ -14,18 +14,18 @@ import (
 
 // pinToFirstAddress pins a request that is about one agent, unless its URL has already chosen one.
 func (s *retrier) pinToFirstAddress(ctx context.Context) error {
-	r := s.request
-	if !r.route.isForOwnNode && !r.route.configuresAgent || r.pinned != nil || !s.monitor.hasChoice {
+	req := s.request
+	if !req.route.isForOwnNode && !req.route.configuresAgent || req.pinned != nil || !s.monitor.hasAlternatives {
 		return nil
 	}
-	if r.route.isForOwnNode {
+	if req.route.isForOwnNode {
 		var sent struct{ NodeID string }
-		if err := r.decodeBody(ctx, &sent); err != nil || sent.NodeID != "" {
+		if err := req.decodeBody(ctx, &sent); err != nil || sent.NodeID != "" {
 			return err
 		}
 	}
-	r.isAboutOneAgent = true
-	r.pinned = s.monitor.region.given[0]
+	req.isAboutOneAgent = true
+	req.pinned = s.monitor.region.given[0]
 	return nil
 }
 
@@ -37,33 +37,33 @@ func lacksRole(err error) bool {
 // pinToNextAddress moves a request on from an agent that has answered that it lacks the role. It
 // reports whether there was another agent to move it to.
 func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
-	r := s.request
-	if !r.isAboutOneAgent || !lacksRole(last.err) {
+	req := s.request
+	if !req.isAboutOneAgent || !lacksRole(last.err) {
 		return false
 	}
 	s.withoutRole = append(s.withoutRole, last.agent)
-	next := s.monitor.nextAddress(ctx, r, s.withoutRole)
+	next := s.monitor.nextAddress(ctx, req, s.withoutRole)
 	if next == nil {
 		return false
 	}
-	r.pinned = next
+	req.pinned = next
 	return true
 }
 
 // nextAddress returns the first agent that is not in except, or nil if there is none. The addresses
 // that the program gave come in their order, followed by the discovered servers. It locks mu.
-func (m *monitor) nextAddress(ctx context.Context, r *request, except []*agent) *agent {
+func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent) *agent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	// The probe of the agent in use shows which servers the region has. If the context ends during
 	// the wait, the next attempt reports that.
 	m.refreshAgentInUse()
-	_ = m.awaitProbe(ctx, r, m.inUse.Load())
+	_ = m.awaitProbe(ctx, req, m.inUse.Load())
 
-	for _, a := range slices.Concat(m.region.given, m.region.agents) {
-		if !slices.Contains(except, a) {
-			return a
+	for _, agent := range slices.Concat(m.region.given, m.region.agents) {
+		if !slices.Contains(except, agent) {
+			return agent
 		}
 	}
 	return nil
@@ -75,30 +75,30 @@ func (m *monitor) nextAddress(ctx context.Context, r *request, except []*agent) 
 // A discovered server has to show that it still belongs to the region, because its IP address may
 // have passed to another cluster. Any other address is only refused if it names the servers of
 // another region, so that a client agent which has lost all its servers can still be reached.
-func (m *monitor) verifyPinned(ctx context.Context, r *request) error {
+func (m *monitor) verifyPinned(ctx context.Context, req *request) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	a := r.pinned
-	if a == m.region.given[0] && !a.isDiscovered {
+	agent := req.pinned
+	if agent == m.region.given[0] && !agent.isDiscovered {
 		return nil
 	}
-	if !a.isServing(r) {
-		m.probeAgent(a, recent)
-		if err := m.awaitProbe(ctx, r, a); err != nil {
+	if !agent.isServing(req) {
+		m.probeAgent(agent, maxResultAge)
+		if err := m.awaitProbe(ctx, req, agent); err != nil {
 			return failure{error: err, unsent: true}
 		}
 	}
-	namesServers := !a.probe.isRunning && len(a.status.servers) > 0
-	if rank, why := m.rankOf(a); rank == unusable && (a.isDiscovered || namesServers) {
+	namesServers := !agent.probe.isRunning && len(agent.status.servers) > 0
+	if rank, why := m.rankOf(agent); rank == unusable && (agent.isDiscovered || namesServers) {
 		return failure{error: why, unsent: true, temporary: true}
 	}
 	return nil
 }
 
 // awaitProbe waits until the running probe of an agent has ended, or the agent seems to hang.
-func (m *monitor) awaitProbe(ctx context.Context, r *request, a *agent) error {
-	for a.probe.isRunning && !a.keepsProbeWaiting(hungAfter) {
-		if err := m.wait(ctx, r); err != nil {
+func (m *monitor) awaitProbe(ctx context.Context, req *request, agent *agent) error {
+	for agent.probe.isRunning && !agent.hasIgnoredProbe(hungAfter) {
+		if err := m.wait(ctx, req); err != nil {
 			return err
 		}
 	}

@@ -19,12 +19,12 @@ const stale = "stale=true"
 // newProbe makes a GET request that the Transport sends by itself, for the agent's own region. Its header tells it from the program's requests, for the logs
 // of a proxy and for nomadtest.
 func newProbe(config *Config, path, query string) *request {
-	req := &http.Request{Method: http.MethodGet, URL: &url.URL{RawQuery: query}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}}
-	req.Header.Set(agentconn.ProbeHeader, "true")
+	httpReq := &http.Request{Method: http.MethodGet, URL: &url.URL{RawQuery: query}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}}
+	httpReq.Header.Set(agentconn.ProbeHeader, "true")
 	if config.Compression {
-		req.Header.Set("Accept-Encoding", "gzip")
+		httpReq.Header.Set("Accept-Encoding", "gzip")
 	}
-	probe := newRequest(config, req, path, &Options{OwnRegion: true, MaxSize: SmallResponse, Endpoint: Endpoint{Path: path}})
+	probe := newRequest(config, httpReq, path, &Options{OwnRegion: true, MaxSize: SmallResponse, Endpoint: Endpoint{Path: path}})
 	probe.namespace, probe.isProbe = "", true
 	return probe
 }
@@ -32,9 +32,9 @@ func newProbe(config *Config, path, query string) *request {
 // newProbe makes a probe on behalf of a request. It is for the same region, and has the same token and headers, which a proxy may require.
 func (r *request) newProbe(path, query string) *request {
 	probe := newProbe(r.config, path, query)
-	probe.region, probe.ownToken = r.targetRegion(), r.ownToken
+	probe.region, probe.callerToken = r.targetRegion(), r.callerToken
 	for name, values := range r.original.Header {
-		if !aboutContent.MatchString(name) {
+		if !perRequestHeader.MatchString(name) {
 			probe.original.Header[name] = slices.Clone(values)
 		}
 	}
@@ -42,7 +42,7 @@ func (r *request) newProbe(path, query string) *request {
 }
 
 // aboutContent matches the headers that belong to one request, and not to its sender.
-var aboutContent = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
+var perRequestHeader = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
 
 // newTokenProbe makes a probe with a token, for the agent that has responded to a request.
 func (r *request) newTokenProbe(path, token string) *request {
@@ -59,18 +59,18 @@ func (r *request) fetch(ctx context.Context, conns *connections, out any) error 
 // fetch is request.fetch for an attempt that has begun. The error names the request.
 func (a *attempt) fetch(conns *connections, out any) error {
 	defer a.end()
-	r := a.request
+	req := a.request
 	res, err := a.exchange(conns)
 	defer closeBody(res)
 	a.log(res, err)
-	if err == nil && r.noServerSends(res.Header, r.contentOf(res)) {
-		if r.route.neverSends != 0 { // For other routes, a header is the only sign.
+	if err == nil && req.isNeverFromServer(res.Header, req.contentOf(res)) {
+		if req.route.neverSends != 0 { // For other routes, a header is the only sign.
 			a.agent.noteStopping()
 		}
 		err = failure{error: errStopping, temporary: true}
 	}
 	if err != nil {
-		return r.wrap(err)
+		return req.wrap(err)
 	}
 	body := res.Body.(*bufferedBody).buffer.Bytes()
 	switch out := out.(type) {
@@ -80,12 +80,12 @@ func (a *attempt) fetch(conns *connections, out any) error {
 		*out = slices.Clone(body)
 		return nil
 	}
-	err = lenient.CheckValues(body, r.MaxSize)
+	err = lenient.CheckValues(body, req.MaxSize)
 	if err == nil {
 		err = lenient.Decode(body, out)
 	}
 	if err != nil {
-		return r.wrap(fmt.Errorf("%w: status %d, content type %q: %w", ErrInvalidResponse, res.StatusCode, res.Header.Get("Content-Type"), err))
+		return req.wrap(fmt.Errorf("%w: status %d, content type %q: %w", ErrInvalidResponse, res.StatusCode, res.Header.Get("Content-Type"), err))
 	}
 	return nil
 }

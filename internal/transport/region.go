@@ -19,52 +19,52 @@ type region struct {
 	source  *agent   // the agent that has named them
 }
 
-func newRegion(config *Config, certified string) region {
-	g := region{name: regionName(config, certified), discovery: config.Discovery}
+func newRegion(config *Config, tlsName string) region {
+	reg := region{name: regionName(config, tlsName), discovery: config.Discovery}
 	for _, address := range config.Addresses {
-		g.given = append(g.given, &agent{url: address})
+		reg.given = append(reg.given, &agent{url: address})
 	}
-	g.agents = g.given
-	return g
+	reg.agents = reg.given
+	return reg
 }
 
 // regionName returns the name of the region that the agents are expected to be in, or "". The name in their certificates takes precedence, because WithRegion
 // can also name a region that they pass requests on to.
-func regionName(config *Config, certified string) string {
-	if !nomadName.MatchString(certified) {
+func regionName(config *Config, tlsName string) string {
+	if !nomadName.MatchString(tlsName) {
 		return config.Region
 	}
 	if nomadName.MatchString(config.ServerName) {
-		certified = config.ServerName
+		tlsName = config.ServerName
 	}
-	return strings.Split(certified, ".")[1]
+	return strings.Split(tlsName, ".")[1]
 }
 
 func (g *region) isKnown() bool { return g.servers != nil }
 
 // verify returns nil if an agent may get requests, by its last probe result, or else why it may not.
-func (g *region) verify(a *agent, isInUse bool) error {
+func (g *region) verify(agent *agent, isInUse bool) error {
 	switch {
-	case g.isDefinedBy(a, isInUse), !g.isKnown() && a.status.isInRegion:
+	case g.isDefinedBy(agent, isInUse), !g.isKnown() && agent.status.isInRegion:
 		return nil
-	case a.status.serversErr != nil:
-		return a.status.serversErr
+	case agent.status.serversErr != nil:
+		return agent.status.serversErr
 	case !g.isKnown():
-		return g.verifyAtStart(a)
-	case !g.namesKnownServer(a):
-		return unavailable(a, "belongs to another region or cluster: it names none of the servers that %s has named", g.source.url)
+		return g.verifyAtStart(agent)
+	case !g.namesKnownServer(agent):
+		return unavailable(agent, "belongs to another region or cluster: it names none of the servers that %s has named", g.source.url)
 	}
 	return nil
 }
 
 // isDefinedBy reports whether an agent needs no proof, because the program has chosen it to say what the region is. At first that is the first address, and
 // then the given address in use. With WithDiscovery the first address stays so, because it is all that is left if the servers are replaced between two requests.
-func (g *region) isDefinedBy(a *agent, isInUse bool) bool {
-	isFirst := a == g.given[0]
+func (g *region) isDefinedBy(agent *agent, isInUse bool) bool {
+	isFirst := agent == g.given[0]
 	switch {
 	case !g.isKnown():
 		return isFirst
-	case a.isDiscovered:
+	case agent.isDiscovered:
 		return false
 	}
 	return isInUse || isFirst && g.discovery != nil
@@ -72,10 +72,10 @@ func (g *region) isDefinedBy(a *agent, isInUse bool) bool {
 
 // namesKnownServer reports whether an agent names one of the servers of the region. For a discovered one it is not enough to name itself: so does a server of
 // another cluster that has been given the same IP address. That holds unless the region is so small that one server which leaves can leave it alone.
-func (g *region) namesKnownServer(a *agent) bool {
-	needsOther := a.isDiscovered && len(g.servers) > 2
-	return slices.ContainsFunc(a.status.servers, func(server string) bool {
-		return slices.Contains(g.servers, server) && !(needsOther && a.hasIPOf(server))
+func (g *region) namesKnownServer(agent *agent) bool {
+	needsOther := agent.isDiscovered && len(g.servers) > 2
+	return slices.ContainsFunc(agent.status.servers, func(server string) bool {
+		return slices.Contains(g.servers, server) && !(needsOther && agent.hasIPOf(server))
 	})
 }
 
@@ -83,45 +83,45 @@ func (g *region) namesKnownServer(a *agent) bool {
 //
 // No other address must contradict the agent. That is not enough if the options name another region than its own, or while the first address may only be slow.
 // Then the first address must be one of its servers, or most addresses must agree with it.
-func (g *region) verifyAtStart(a *agent) error {
+func (g *region) verifyAtStart(agent *agent) error {
 	first, agreeing := g.given[0], 1
 	for _, other := range g.given[1:] {
 		switch {
-		case other == a, len(a.status.servers) == 0, len(other.status.servers) == 0:
-		case overlap(a.status.servers, other.status.servers):
+		case other == agent, len(agent.status.servers) == 0, len(other.status.servers) == 0:
+		case overlap(agent.status.servers, other.status.servers):
 			agreeing++
 		default:
-			return unavailable(a, "and %s belong to different regions or clusters, and %s has not said which is right: remove one of them, or use WithRegion",
+			return unavailable(agent, "and %s belong to different regions or clusters, and %s has not said which is right: remove one of them, or use WithRegion",
 				other.url, first.url)
 		}
 	}
-	namesFirst := first.url.Hostname() != a.url.Hostname() && slices.ContainsFunc(a.status.servers, first.hasIPOf)
+	namesFirst := first.url.Hostname() != agent.url.Hostname() && slices.ContainsFunc(agent.status.servers, first.hasIPOf)
 	switch {
 	case namesFirst, agreeing > len(g.given)/2:
 	case g.name != "":
-		return unavailable(a, "has not shown that it belongs to the region %s, and %s has not said what the region is", g.name, first.url)
+		return unavailable(agent, "has not shown that it belongs to the region %s, and %s has not said what the region is", g.name, first.url)
 	case first.probe.ended.IsZero():
-		return unavailable(a, "has not shown that it belongs to the region of %s, which may still respond", first.url)
+		return unavailable(agent, "has not shown that it belongs to the region of %s, which may still respond", first.url)
 	}
 	return nil
 }
 
-func overlap(a, b []string) bool {
-	return slices.ContainsFunc(a, func(server string) bool { return slices.Contains(b, server) })
+func overlap(servers, others []string) bool {
+	return slices.ContainsFunc(servers, func(server string) bool { return slices.Contains(others, server) })
 }
 
 // learn takes the servers that a verified agent has named for those of the region. A server that has been removed sees no leader, and still names the servers
 // of that time.
-func (g *region) learn(a *agent) {
-	servers := a.status.servers
-	if !g.isKnown() && a.status.serversErr != nil && a.status.leader != "" { // One server is enough to tell the region from others.
-		servers = []string{a.status.leader}
+func (g *region) learn(agent *agent) {
+	servers := agent.status.servers
+	if !g.isKnown() && agent.status.serversErr != nil && agent.status.leader != "" { // One server is enough to tell the region from others.
+		servers = []string{agent.status.leader}
 	}
-	isCurrent := a.status.leader != "" || !g.isKnown() && a == g.given[0]
+	isCurrent := agent.status.leader != "" || !g.isKnown() && agent == g.given[0]
 	if !isCurrent || len(servers) == 0 {
 		return
 	}
-	g.servers, g.source = servers, a
+	g.servers, g.source = servers, agent
 	if g.discovery == nil {
 		return
 	}
@@ -137,6 +137,6 @@ func (g *region) learn(a *agent) {
 }
 
 // unavailable says why an agent cannot be used. That can change, as when the first address is back.
-func unavailable(a *agent, format string, args ...any) error {
-	return newRequestError("nomad: "+a.url.String()+" "+fmt.Sprintf(format, args...), ErrUnavailable)
+func unavailable(agent *agent, format string, args ...any) error {
+	return newRequestError("nomad: "+agent.url.String()+" "+fmt.Sprintf(format, args...), ErrUnavailable)
 }

@@ -23,17 +23,17 @@ type request struct {
 	route    *route
 	class    // the class of the route, unless the program calls the request idempotent
 
-	path      string     // escaped, below the address of an agent
-	query     url.Values // without the Client's namespace and region
-	namespace string     // it is added to a query that has none
-	region    string     // it is added to a query that has none; empty for the agent's own region
-	ownToken  string     // the token that it carries, if any
-	isOwn     bool       // this library has made it, so its headers are secret and its response is checked
-	isProbe   bool
-	failsFast bool
-	blocking  time.Duration // how long a blocking query waits for a change; 0 for other requests
-	began     time.Time
-	deadline  time.Time // when there is no time left to send it again
+	path          string     // escaped, below the address of an agent
+	query         url.Values // without the Client's namespace and region
+	namespace     string     // it is added to a query that has none
+	region        string     // it is added to a query that has none; empty for the agent's own region
+	callerToken   string     // the token that it carries, if any
+	isFromLibrary bool       // this library has made it, so its headers are secret and its response is checked
+	isProbe       bool
+	failsFast     bool
+	blocking      time.Duration // how long a blocking query waits for a change; 0 for other requests
+	began         time.Time
+	deadline      time.Time // when there is no time left to send it again
 
 	// These two describe the job in the body, if there is one.
 	jobRegion     string // empty if the job names none
@@ -43,54 +43,54 @@ type request struct {
 	isAboutOneAgent bool
 
 	// These change from one attempt to the next.
-	pinned          *agent // the only agent that may get it, if there is one
-	agent           *agent // where it was sent last; nil for another host
-	token           string // the Client's token
-	renewedToken    string // it is sent in place of ownToken
-	attempts        int
-	mayHaveActed    bool // an agent may have carried out an attempt, also of a read
-	knewNomad       bool // the Client knew that its agents are Nomad's when the attempt began
-	wasDenied       bool // the last attempt has failed for lack of permission
-	hasLackedLeader bool // the last attempt has failed because there was no leader
-	acceptsNotFound bool // a 404 counts even without Nomad's mark
+	pinned            *agent // the only agent that may get it, if there is one
+	agent             *agent // where it was sent last; nil for another host
+	token             string // the Client's token
+	renewedToken      string // it is sent in place of ownToken
+	attempts          int
+	mayHaveActed      bool // an agent may have carried out an attempt, also of a read
+	wasNomadConfirmed bool // the Client knew that its agents are Nomad's when the attempt began
+	wasDenied         bool // the last attempt has failed for lack of permission
+	hasLackedLeader   bool // the last attempt has failed because there was no leader
+	acceptsNotFound   bool // a 404 counts even without Nomad's mark
 }
 
 // noOptions are the Options of requests through HTTPClient.
 var noOptions Options
 
 // newRequest reads a request, whose path below the address of an agent is given. Only this library's own requests have Options.
-func newRequest(config *Config, req *http.Request, path string, opts *Options) *request {
-	ctx := req.Context()
-	r := &request{
-		Options: cmp.Or(opts, &noOptions), config: config, original: req, body: requestBodyOf(req), path: path,
-		namespace: config.Namespace, isOwn: opts != nil, began: time.Now(),
+func newRequest(config *Config, httpReq *http.Request, path string, opts *Options) *request {
+	ctx := httpReq.Context()
+	req := &request{
+		Options: cmp.Or(opts, &noOptions), config: config, original: httpReq, body: requestBodyOf(httpReq), path: path,
+		namespace: config.Namespace, isFromLibrary: opts != nil, began: time.Now(),
 	}
-	r.query = r.Query
-	if r.query == nil && req.URL.RawQuery != "" {
-		r.query = req.URL.Query()
+	req.query = req.Query
+	if req.query == nil && httpReq.URL.RawQuery != "" {
+		req.query = httpReq.URL.Query()
 	}
-	if !r.OwnRegion {
-		r.region = config.Region
+	if !req.OwnRegion {
+		req.region = config.Region
 	}
-	if !r.isOwn {
-		_, r.ownToken = tokenIn(req.Header)
+	if !req.isFromLibrary {
+		_, req.callerToken = tokenIn(httpReq.Header)
 	}
 
-	r.route = routeOf(r.method(), path, r.query)
-	r.class = r.route.class
-	if r.repeat == never && (r.Idempotent || ctx.Value(idempotentKey{}) != nil) {
-		r.repeat = always
+	req.route = routeOf(req.method(), path, req.query)
+	req.class = req.route.class
+	if req.repeat == never && (req.Idempotent || ctx.Value(idempotentKey{}) != nil) {
+		req.repeat = always
 	}
-	if !r.isStream { // For the event stream, the index says where it begins.
-		r.blocking = blockingWait(r.query)
+	if !req.isStream { // For the event stream, the index says where it begins.
+		req.blocking = blockingWait(req.query)
 	}
-	if r.isOwn {
-		r.isStream = r.BeginStream != nil
+	if req.isFromLibrary {
+		req.isStream = req.BeginStream != nil
 	}
-	r.failsFast = r.isUrgent || ctx.Value(failFastKey{}) != nil
+	req.failsFast = req.isUrgent || ctx.Value(failFastKey{}) != nil
 
-	r.setDeadline()
-	return r
+	req.setDeadline()
+	return req
 }
 
 // setDeadline sets when the retries end. The Wait of a profile is not added, because a retry would need all of it.
@@ -162,7 +162,7 @@ func (r *request) lacksCredential() bool {
 			return true
 		}
 	}
-	return r.ownToken == "" && r.config.Token.current() != ""
+	return r.callerToken == "" && r.config.Token.current() != ""
 }
 
 // newHTTPRequest returns what is sent to r.agent. It is a copy, because a wrapper may change what it gets.
@@ -171,40 +171,40 @@ func (r *request) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	req := r.original.Clone(ctx)
-	req.Body, req.GetBody, req.ContentLength, req.RequestURI = body, r.body.get, r.body.length, ""
-	if req.Header == nil {
-		req.Header = http.Header{}
+	httpReq := r.original.Clone(ctx)
+	httpReq.Body, httpReq.GetBody, httpReq.ContentLength, httpReq.RequestURI = body, r.body.get, r.body.length, ""
+	if httpReq.Header == nil {
+		httpReq.Header = http.Header{}
 	}
-	if r.ownToken != "" {
-		value, _ := tokenIn(req.Header)
-		*value = strings.Replace(strings.TrimSpace(*value), r.ownToken, cmp.Or(r.renewedToken, r.ownToken), 1)
+	if r.callerToken != "" {
+		value, _ := tokenIn(httpReq.Header)
+		*value = strings.Replace(strings.TrimSpace(*value), r.callerToken, cmp.Or(r.renewedToken, r.callerToken), 1)
 	}
 	if r.agent == nil {
-		return req, nil
+		return httpReq, nil
 	}
 
 	address := r.agent.url
-	req.URL.Scheme, req.URL.Host, req.Host = address.Scheme, address.Host, address.Host
-	SetPath(req.URL, address.EscapedPath()+r.path)
+	httpReq.URL.Scheme, httpReq.URL.Host, httpReq.Host = address.Scheme, address.Host, address.Host
+	SetPath(httpReq.URL, address.EscapedPath()+r.path)
 	if query := withDefault(withDefault(r.query, "namespace", r.namespace), "region", r.region); len(query) > len(r.query) {
-		req.URL.RawQuery = query.Encode()
+		httpReq.URL.RawQuery = query.Encode()
 	}
 	if r.blocking > 0 && r.attempts > 1 {
-		query := req.URL.Query()
+		query := httpReq.URL.Query()
 		left := max(r.blocking-time.Since(r.began), time.Millisecond) // With 0, an agent would wait for five minutes.
 		query.Set("wait", fmt.Sprintf("%dms", left.Milliseconds()))
-		req.URL.RawQuery = query.Encode()
+		httpReq.URL.RawQuery = query.Encode()
 	}
 	for name, values := range r.config.Header {
-		if _, has := req.Header[name]; !has {
-			req.Header[name] = slices.Clone(values)
+		if _, has := httpReq.Header[name]; !has {
+			httpReq.Header[name] = slices.Clone(values)
 		}
 	}
-	if r.ownToken == "" && r.token != "" {
-		req.Header["X-Nomad-Token"] = []string{r.token}
+	if r.callerToken == "" && r.token != "" {
+		httpReq.Header["X-Nomad-Token"] = []string{r.token}
 	}
-	return req, nil
+	return httpReq, nil
 }
 
 // SetPath sets the path of a URL to an escaped one.
@@ -235,7 +235,7 @@ func (r *request) address() string { return r.config.display(r.agent) }
 // wrap adds the request to an error that does not have it.
 func (r *request) wrap(err error) error {
 	switch err.(type) {
-	case *StatusError, *requestError, failures:
+	case *StatusError, *requestError, failoverErrors:
 		return err
 	}
 	text := strings.TrimPrefix(r.redact(err.Error()), "nomad: ")
@@ -264,8 +264,8 @@ func (r *request) redact(text string) string {
 	if r.Endpoint.Secrets != nil {
 		text = r.Endpoint.Secrets.ReplaceAllString(text, show.Mark)
 	}
-	secrets := slices.Concat([]string{r.token, r.ownToken}, secretsOf(r.config.Header))
-	if r.isOwn {
+	secrets := slices.Concat([]string{r.token, r.callerToken}, secretsOf(r.config.Header))
+	if r.isFromLibrary {
 		secrets = append(secrets, secretsOf(r.original.Header)...)
 	}
 	return show.Message(show.Redact(text, secrets...), maxMessage)

@@ -24,35 +24,35 @@ const (
 
 // reportsFailure reports whether the status of a response is that of a failure. Other clients follow redirects themselves.
 func (r *request) reportsFailure(res *http.Response) bool {
-	return res.StatusCode >= http.StatusBadRequest || r.isOwn && res.StatusCode >= http.StatusMultipleChoices
+	return res.StatusCode >= http.StatusBadRequest || r.isFromLibrary && res.StatusCode >= http.StatusMultipleChoices
 }
 
 // readSuccess reads the body of a response that reports no failure, unless it is a stream. So a response that breaks off is a failed attempt.
 func (r *request) readSuccess(ctx context.Context, res *http.Response) error {
-	if r.isStream && res.Header.Get("Content-Length") != "0" || !r.isOwn && res.StatusCode == http.StatusSwitchingProtocols {
+	if r.isStream && res.Header.Get("Content-Length") != "0" || !r.isFromLibrary && res.StatusCode == http.StatusSwitchingProtocols {
 		return nil
 	}
 	limit := int64(largeResponse)
-	if r.isOwn {
+	if r.isFromLibrary {
 		limit = r.MaxSize
 		if err := CheckResponse(res, r.AllowHTML); err != nil {
 			return err
 		}
 	}
 	if r.mayBeStream(res) {
-		res.Body = newPatientBody(res.Body, streamAfter)
+		res.Body = newInterruptibleBody(res.Body, streamAfter)
 	}
 	text, err := buffer(res, limit)
 	switch {
 	case err == errStillOpen:
 		return nil
-	case err != nil && ctx.Err() != nil && r.isOwn && len(text) > 0:
+	case err != nil && ctx.Err() != nil && r.isFromLibrary && len(text) > 0:
 		return fmt.Errorf("%w: it had not ended after %d bytes; read a stream with HTTPClient", Cause(ctx), len(text))
 	case err != nil && ctx.Err() != nil:
 		return Cause(ctx)
 	case err != nil:
 		return cutShort(len(text), err)
-	case r.isOwn && !isBuffered(res):
+	case r.isFromLibrary && !isBuffered(res):
 		return fmt.Errorf("%w: the limit is %d bytes, WithMaxResponseSize raises it", ErrResponseTooLarge, limit)
 	}
 	return nil
@@ -64,7 +64,7 @@ const streamAfter = time.Second
 // mayBeStream reports whether a response to another client may come from an endpoint that streams
 // and is not in the route table. Such a response has neither a length nor an index.
 func (r *request) mayBeStream(res *http.Response) bool {
-	return !r.isOwn && res.ContentLength < 0 && res.Header.Get(indexHeader) == ""
+	return !r.isFromLibrary && res.ContentLength < 0 && res.Header.Get(indexHeader) == ""
 }
 
 // cutShort is the error of a body that could not be read to its end.
@@ -152,9 +152,9 @@ type roleState struct {
 	Message string
 }
 
-func documentOf(text string) (d document, err error) {
-	err = json.Unmarshal([]byte(text), &d)
-	return d, err
+func documentOf(text string) (doc document, err error) {
+	err = json.Unmarshal([]byte(text), &doc)
+	return doc, err
 }
 
 // isHealth reports whether the document is the health of an agent or a cluster. Proxies use the same statuses.

@@ -78,12 +78,12 @@ const (
 
 // These paths are also used by probes.
 const (
-	leaderPath   = "/v1/status/leader"
-	peersPath    = "/v1/status/peers"
-	regionsPath  = "/v1/regions"
-	healthPath   = "/v1/agent/health"
-	membersPath  = "/v1/agent/members"
-	ownTokenPath = "/v1/acl/token/self"
+	leaderPath    = "/v1/status/leader"
+	peersPath     = "/v1/status/peers"
+	regionsPath   = "/v1/regions"
+	healthPath    = "/v1/agent/health"
+	membersPath   = "/v1/agent/members"
+	selfTokenPath = "/v1/acl/token/self"
 )
 
 // nodePrefix begins the paths of requests that a node handles.

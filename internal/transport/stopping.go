@@ -21,37 +21,37 @@ var errStopping = errors.New("nomad: the agent returned an empty response, proba
 // Such an agent drops requests, or the responses of servers, and reports success with values of zero: its lists are empty, a job that exists is not found, and
 // one that it did not register has the status 200. A server responds in the same way if there was nothing to do. So an empty response without a trace of a
 // server counts only if the agent is not being stopped.
-func (t *Transport) isFromStoppingAgent(a *attempt, res *http.Response) bool {
-	r := a.request
+func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bool {
+	req := attempt.request
 	index, knowsLeader := res.Header.Get(indexHeader), res.Header.Get(knownLeaderHeader)
 	if knowsLeader == "false" && res.Header.Get(lastContactHeader) != "0" { // A server without a leader may answer only stale reads.
-		return !r.isStale()
+		return !req.isStale()
 	}
 	if knowsLeader == "true" || index != "" && index != "0" {
 		return false
 	}
-	content := r.contentOf(res)
+	content := req.contentOf(res)
 	switch {
 	case content == hasValues:
 		return false
-	case r.noServerSends(res.Header, content):
-		if !r.isStale() { // A server that has only just lost its leader answers stale reads like this.
-			a.agent.noteStopping()
+	case req.isNeverFromServer(res.Header, content):
+		if !req.isStale() { // A server that has only just lost its leader answers stale reads like this.
+			attempt.agent.noteStopping()
 		}
 		return true
-	case a.agent == nil || !r.isDoubtful(res, content):
+	case attempt.agent == nil || !req.mayBeFromStoppingAgent(res, content):
 		return false
 	}
-	mayAsk := t.monitor.isNomad(r.config) || a.agent.hasLeaderHeader.Load() // Without the probe, a write could be lost.
+	mayAsk := t.monitor.isNomadConfirmed(req.config) || attempt.agent.hasLeaderHeader.Load() // Without the probe, a write could be lost.
 	if !mayAsk {
 		return false
 	}
-	failedDials := a.agent.failedDials.Load()
-	if a.agent.wasStopping() || r.isAgentStopping(a.ctx, t.conns) {
+	failedDials := attempt.agent.failedDials.Load()
+	if attempt.agent.wasStopping() || req.isAgentStopping(attempt.ctx, t.conns) {
 		return true
 	}
 	// Probes that wait for a connection can outlast a restart, and then reach another process.
-	return a.agent.wasStopping() || a.agent.failedDials.Load() > failedDials
+	return attempt.agent.wasStopping() || attempt.agent.failedDials.Load() > failedDials
 }
 
 // stoppingMemory is how long an agent that was seen to be shutting down is assumed to still be.
@@ -60,19 +60,19 @@ const stoppingMemory = 2 * time.Second
 // noteStopping notes that the agent has sent a response that no server sends. It can be called on nil.
 func (a *agent) noteStopping() {
 	if a != nil {
-		a.emptyAt.Store(int64(time.Since(epoch)))
+		a.stoppingAt.Store(int64(time.Since(epoch)))
 	}
 }
 
 // wasStopping reports whether the agent was seen to be shutting down a moment ago.
 func (a *agent) wasStopping() bool {
-	at := a.emptyAt.Load()
+	at := a.stoppingAt.Load()
 	return at != 0 && time.Since(epoch)-time.Duration(at) < stoppingMemory
 }
 
 // noServerSends reports whether an empty response is one that never comes from a server. That is worth more than a probe, which behind a load balancer
 // reaches another agent.
-func (r *request) noServerSends(header http.Header, content content) bool {
+func (r *request) isNeverFromServer(header http.Header, content content) bool {
 	isListed := r.route.neverSends&content != 0
 	switch {
 	case r.route.neverSends != 0 && !r.isWrite:
@@ -84,7 +84,7 @@ func (r *request) noServerSends(header http.Header, content content) bool {
 }
 
 // isDoubtful reports whether a stopping agent would send this empty response.
-func (r *request) isDoubtful(res *http.Response, content content) bool {
+func (r *request) mayBeFromStoppingAgent(res *http.Response, content content) bool {
 	switch {
 	case res.Header.Get(indexHeader) == "0":
 		return true
@@ -162,7 +162,7 @@ func (r *request) contentOf(res *http.Response) content {
 		return hasValues
 	}
 	text := body.buffer.Bytes()
-	if !r.isOwn {
+	if !r.isFromLibrary {
 		text = plainText(res.Header, text, maxEmpty)
 	}
 	switch string(bytes.TrimSpace(text)) {

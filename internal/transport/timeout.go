@@ -74,11 +74,11 @@ func (w *Watchdog) ClearLimit() {
 func (w *Watchdog) Err() error { return Cause(w.ctx) }
 
 // closed is why a stream has ended that was closed.
-var closed = &cause{err: ErrClosed}
+var causeClosed = &cause{err: ErrClosed}
 
 // Stop ends the stream with ErrClosed. It can be called from another goroutine, and again.
 func (w *Watchdog) Stop() {
-	w.cancel(closed)
+	w.cancel(causeClosed)
 	w.Arrived()
 	w.ClearLimit()
 }
@@ -103,7 +103,7 @@ func (c *cause) Unwrap() error { return c.err }
 
 // Is reports that a timeout of this library is a temporary failure, because the agent may hang. The deadline of the program's context is none.
 func (c *cause) Is(target error) bool {
-	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errLeft || c.err == errNewLeader)
+	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errAgentSwitched || c.err == errNewLeader)
 }
 
 // WithTimeout returns a context that ends after a limit of this library, with a cause that is an ErrUnavailable.
@@ -114,16 +114,16 @@ func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, con
 // Cause returns why a context has ended, or nil if it has not.
 func Cause(ctx context.Context) error {
 	err, why := ctx.Err(), context.Cause(ctx)
-	if _, own := why.(*cause); own || err == why {
+	if _, isFromLibrary := why.(*cause); isFromLibrary || err == why {
 		return why
 	}
 	return fmt.Errorf("%w: %w", err, why)
 }
 
 // sleep waits for some time, or until the context ends.
-func sleep(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, duration time.Duration) {
 	select {
-	case <-time.After(d):
+	case <-time.After(duration):
 	case <-ctx.Done():
 	}
 }

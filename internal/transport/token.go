@@ -84,7 +84,7 @@ func (r *request) chooseToken() {
 		return
 	}
 	r.token, r.renewedToken = r.config.Token.current(), ""
-	if _, isInvalid := r.config.Token.Former.find(r.ownToken); isInvalid && !r.route.isAboutToken {
+	if _, isInvalid := r.config.Token.Former.find(r.callerToken); isInvalid && !r.route.isAboutToken {
 		r.renewedToken = r.token
 	}
 }
@@ -93,21 +93,21 @@ func (r *request) chooseToken() {
 // that, so that chooseToken replaces it.
 func (r *request) hasOutdatedToken(ctx context.Context, conns *connections) bool {
 	token := &r.config.Token
-	if r.renewedToken != "" || r.route.isAboutToken || !token.hasReplaced(r.ownToken) {
+	if r.renewedToken != "" || r.route.isAboutToken || !token.hasReplaced(r.callerToken) {
 		return false
 	}
 	isValid := func(secret string) bool {
 		var self struct{ ExpirationTime time.Time } // Before Nomad 1.10.1, agents describe an expired token like any other.
-		err := r.newTokenProbe(ownTokenPath, secret).fetch(ctx, conns, &self)
+		err := r.newTokenProbe(selfTokenPath, secret).fetch(ctx, conns, &self)
 		return err == nil && !hasExpired(self.ExpirationTime)
 	}
-	expires, isIdentity := expiry(r.ownToken)
+	expires, isIdentity := expiry(r.callerToken)
 	isOutdated := hasExpired(expires)
 	if !isIdentity {
-		isOutdated = isValid(token.current()) && !isValid(r.ownToken)
+		isOutdated = isValid(token.current()) && !isValid(r.callerToken)
 	}
 	if isOutdated {
-		token.Former.set(r.ownToken, true)
+		token.Former.set(r.callerToken, true)
 	}
 	return isOutdated
 }

@@ -52,25 +52,25 @@ func (t *Transport) With(config *Config) *Transport {
 }
 
 // RoundTrip sends a request, again if need be. A response that reports a failure is returned like any other.
-func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
 	// The program's wrappers get the context too, and can send requests of their own with it. The Call is not for those.
-	if call, ok := req.Context().Value(callKey{}).(*Call); ok && call.transport == nil {
-		return t.roundTripCall(req, call)
+	if call, ok := httpReq.Context().Value(callKey{}).(*Call); ok && call.transport == nil {
+		return t.roundTripCall(httpReq, call)
 	}
-	address, path := t.config.addressOf(req)
-	r := newRequest(t.config, req, path, nil)
-	defer r.body.close()
+	address, path := t.config.addressOf(httpReq)
+	req := newRequest(t.config, httpReq, path, nil)
+	defer req.body.close()
 	var last result
 	if address < 0 {
-		t.conns.warnings.warnOfUnknownAddress(r)
-		last = t.sendElsewhere(req.Context(), r)
+		t.conns.warnings.warnOfUnknownAddress(req)
+		last = t.sendElsewhere(httpReq.Context(), req)
 	} else {
 		if address > 0 { // The first address stands for the agent in use.
-			r.pinned = t.monitor.region.given[address]
+			req.pinned = t.monitor.region.given[address]
 		}
-		last = t.send(req.Context(), r)
+		last = t.send(httpReq.Context(), req)
 	}
-	return r.forOtherClients(last)
+	return req.forExternalClient(last)
 }
 
 // errAskServer ends a request to a node that lacks a credential of the Client, which is only for the Client's agents. Nomad's official client then sends the
@@ -78,16 +78,16 @@ func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 var errAskServer = errors.New("nomad: the Client's token, password and headers are not sent to other hosts: ask the Client's agent")
 
 // sendElsewhere sends a request once, to another host than the agents, such as a node that has the log of an allocation.
-func (t *Transport) sendElsewhere(ctx context.Context, r *request) result {
-	if t.conns.open.Err() != nil {
+func (t *Transport) sendElsewhere(ctx context.Context, req *request) result {
+	if t.conns.lifetime.Err() != nil {
 		return result{err: ErrClosed}
 	}
-	isForNode := strings.HasPrefix(r.path, nodePrefix)
-	if isForNode && r.lacksCredential() {
+	isForNode := strings.HasPrefix(req.path, nodePrefix)
+	if isForNode && req.lacksCredential() {
 		return result{err: errAskServer}
 	}
-	last := t.attempt(context.WithValue(ctx, nodeKey{}, true), r, nil)
-	if isForNode && errors.Is(last.err, ErrPermissionDenied) && t.config.Token.hasReplaced(r.ownToken) {
+	last := t.attempt(context.WithValue(ctx, otherHostKey{}, true), req, nil)
+	if isForNode && errors.Is(last.err, ErrPermissionDenied) && t.config.Token.hasReplaced(req.callerToken) {
 		closeBody(last.res)
 		return result{err: errAskServer}
 	}

@@ -26,7 +26,7 @@ const (
 // waitingContext returns the context in which the request waits. It ends a little before the call does, so that the error can say what has failed.
 func (s *retrier) waitingContext(ctx context.Context) (context.Context, func()) {
 	waiting, cancel := context.WithDeadline(ctx, s.request.deadline.Add(-10*time.Millisecond))
-	stop := context.AfterFunc(s.conns.open, cancel)
+	stop := context.AfterFunc(s.conns.lifetime, cancel)
 	return waiting, func() {
 		stop()
 		cancel()
@@ -35,7 +35,7 @@ func (s *retrier) waitingContext(ctx context.Context) (context.Context, func()) 
 
 // interruption returns an error if the program has ended the call or closed the Client.
 func (s *retrier) interruption(ctx context.Context) error {
-	if ctx.Err() == nil && s.conns.open.Err() != nil {
+	if ctx.Err() == nil && s.conns.lifetime.Err() != nil {
 		return ErrClosed
 	}
 	return Cause(ctx)
@@ -43,9 +43,9 @@ func (s *retrier) interruption(ctx context.Context) error {
 
 // backOff pauses before a retry. It returns false if the request has no retry or no time left.
 func (s *retrier) backOff(ctx context.Context) bool {
-	r := s.request
+	req := s.request
 	pause, ok := s.pause()
-	if !ok || s.retries >= r.config.Retries || time.Until(r.deadline) < pause {
+	if !ok || s.retries >= req.config.Retries || time.Until(req.deadline) < pause {
 		return false
 	}
 	s.retries++
@@ -55,22 +55,22 @@ func (s *retrier) backOff(ctx context.Context) bool {
 
 // pause returns how long to pause before the next retry, or false if the request must not wait that long.
 func (s *retrier) pause() (time.Duration, bool) {
-	r, failed := s.request, s.outcome
+	req, failed := s.request, s.outcome
 	if !s.waitsForCluster() && hasWaited(failed.err) {
 		return 0, false
 	}
 	pause := min(firstBackoff<<min(s.retries, 10), maxBackoff)
 	pause = time.Duration(float64(pause) * (.5 + rand.Float64())) // The jitter keeps many clients from coming back at once.
 	if response, ok := errors.AsType[*StatusError](failed.err); ok {
-		if r.isUrgent {
+		if req.isUrgent {
 			return pause, response.retryAfter <= pause
 		}
 		pause = max(pause, response.retryAfter)
-		if r.hasMissedNode(response) { // No probe shows when the node is back.
+		if req.hasMissedNode(response) { // No probe shows when the node is back.
 			pause = max(pause, maxBackoff-failed.took)
 		}
 	}
-	if r.needsPause() {
+	if req.needsPause() {
 		pause = max(pause, leaderWait) // The attempt before has ended by then.
 	}
 	return pause, true
@@ -98,7 +98,7 @@ func (s *retrier) waitsForCluster() bool {
 func (r *request) isHeldBack() bool { return r.repeat != always && r.needsLeader() }
 
 // outageWait returns how long retry number n waits for the end of an outage: 2 s, 4 s, and then 8 s each.
-func outageWait(n int) time.Duration { return time.Second << min(n, 3) }
+func outageWait(retry int) time.Duration { return time.Second << min(retry, 3) }
 
 // awaitEndOfOutage waits for the end of an outage, and reports whether the request is sent again.
 // If the outage lasts, a request that is not held back gets one more attempt.
@@ -125,8 +125,8 @@ func (s *retrier) waitOut(ctx context.Context) error {
 // holdBack makes a new write wait for the end of an outage, as long as all of its retries would. After that it is sent anyway: it may be what brings the
 // cluster back.
 func (s *retrier) holdBack(ctx context.Context) error {
-	r := s.request
-	if !r.isHeldBack() || !s.waitsForCluster() || !s.monitor.suspectsOutage(r) {
+	req := s.request
+	if !req.isHeldBack() || !s.waitsForCluster() || !s.monitor.suspectsOutage(req) {
 		return nil
 	}
 	waiting, cancel := s.waitingContext(ctx)

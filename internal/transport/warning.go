@@ -19,26 +19,26 @@ type warnings struct {
 // warnOfUnknownAddress logs that a request for Nomad's API is going to an address that the Client
 // was not given. The official client asks nodes directly for files and logs, which is no mistake,
 // and neither is a health check of another agent.
-func (w *warnings) warnOfUnknownAddress(r *request) {
-	isDeliberate := strings.HasPrefix(r.path, nodePrefix) || r.path == healthPath
-	if !strings.HasPrefix(r.path, "/v1/") || isDeliberate || !isFirstWarning(&w.unknownAddress, r.config) {
+func (w *warnings) warnOfUnknownAddress(req *request) {
+	isDeliberate := strings.HasPrefix(req.path, nodePrefix) || req.path == healthPath
+	if !strings.HasPrefix(req.path, "/v1/") || isDeliberate || !isFirstWarning(&w.unknownAddress, req.config) {
 		return
 	}
-	r.config.Logger.Warn("nomad: a request through HTTPClient went to an address that the Client does not know, "+
+	req.config.Logger.Warn("nomad: a request through HTTPClient went to an address that the Client does not know, "+
 		"so it has no retries, no failover and none of the Client's credentials; "+
 		"set the other client's address to Client.Address(), or use failover.NewClient",
-		"address", r.original.URL.Scheme+"://"+r.original.URL.Host, "known", r.config.Address())
+		"address", req.original.URL.Scheme+"://"+req.original.URL.Host, "known", req.config.Address())
 }
 
 // warn logs a warning in the background, because the program's logger must not run under mu. Requests
 // wait for it before they choose an agent, so a program finds it in its log when its call returns.
 func (m *monitor) warn(config *Config, message string, args ...any) {
-	m.logging++
+	m.pendingWarnings++
 	go func() {
 		config.Logger.Warn(message, args...)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.logging--
+		m.pendingWarnings--
 		m.update()
 	}()
 }
