@@ -35,7 +35,9 @@ func newAttempt(ctx context.Context, req *request, to *agent) *attempt {
 	req.attempts++
 	req.chooseToken()
 	attempt := &attempt{request: req, agent: to, began: time.Now()}
-	attempt.ticket.ServerName, attempt.ticket.FailsFast, attempt.ticket.SkipsQueue = req.config.ServerName, req.isUrgent, req.route.skipsQueue
+	attempt.ticket.ServerName = req.config.ServerName
+	attempt.ticket.FailsFast = req.isUrgent
+	attempt.ticket.SkipsQueue = req.route.skipsQueue
 	attempt.ticket.HasAlternative = req.isProbe // A probe does not wait for an agent that is full.
 	attempt.ctx, attempt.cancel = context.WithCancelCause(agentconn.WithTicket(ctx, &attempt.ticket))
 	return attempt
@@ -173,7 +175,8 @@ func (t *Transport) beginEvents(attempt *attempt, res *http.Response) error {
 
 // log logs an attempt.
 func (a *attempt) log(res *http.Response, err error) {
-	req, logger := a.request, a.request.config.Logger
+	req := a.request
+	logger := a.request.config.Logger
 	ctx := req.original.Context()
 	if !logger.Enabled(ctx, slog.LevelDebug) {
 		return

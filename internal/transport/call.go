@@ -83,7 +83,8 @@ func Idempotent(ctx context.Context) context.Context {
 // roundTripCall sends the request of a Call.
 func (t *Transport) roundTripCall(httpReq *http.Request, call *Call) (*http.Response, error) {
 	path := strings.TrimPrefix(httpReq.URL.EscapedPath(), t.config.Addresses[0].EscapedPath())
-	call.transport, call.request = t, newRequest(t.config, httpReq, path, &call.Options)
+	call.transport = t
+	call.request = newRequest(t.config, httpReq, path, &call.Options)
 	defer call.request.body.close()
 	call.result = t.send(httpReq.Context(), call.request)
 	if call.result.res == nil {

@@ -88,11 +88,16 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 		start = doc.message()
 	}
 	statusErr := r.statusError(res.StatusCode, start, kinds...)
-	statusErr.Body, statusErr.Hint, statusErr.retryAfter, statusErr.hasMark = &text, hint, retryAfter(res.Header), hasMark(res.Header)
+	statusErr.Body = &text
+	statusErr.Hint = hint
+	statusErr.retryAfter = retryAfter(res.Header)
+	statusErr.hasMark = hasMark(res.Header)
 
 	switch {
 	case res.StatusCode == http.StatusNotFound && r.isFromProxy(res.Header) && !r.isUnmarkedRefusal(statusErr.Message):
-		statusErr.Kinds, statusErr.Hint, statusErr.isFromProxy = []error{ErrUnavailable}, "this response is not from Nomad: a proxy has no route to it", true
+		statusErr.Kinds = []error{ErrUnavailable}
+		statusErr.Hint = "this response is not from Nomad: a proxy has no route to it"
+		statusErr.isFromProxy = true
 	case res.StatusCode == http.StatusInternalServerError && r.route.hasJob && !r.isMultiregion && isInvalidJob(start):
 		statusErr.addNote(jobIsInvalid)
 	case strings.EqualFold(statusErr.Message, taskAPIFailure):
@@ -138,7 +143,8 @@ func isTaskAPIFailure(err error) bool {
 // addNote gives a response the meaning that it has together with a note.
 func (e *StatusError) addNote(note string) {
 	e.Kinds, _ = new(Endpoint).Classify(e.StatusCode, e.Message+": "+note)
-	e.Hint, e.note = note, note
+	e.Hint = note
+	e.note = note
 }
 
 // Classify says what a response that reports a failure means, and explains it where the agent's message does not. The

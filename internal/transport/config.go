@@ -61,7 +61,8 @@ func (c *Config) addressOf(req *http.Request) (index int, path string) {
 	for i, address := range c.Addresses {
 		below, ok := strings.CutPrefix(path, address.EscapedPath())
 		if !ok || below != "" && below[0] != '/' {
-			below, ok = path, strings.HasPrefix(path, "/v1/")
+			below = path
+			ok = strings.HasPrefix(path, "/v1/")
 		}
 		if ok && (targetsAddress(req, address) || c.Socket != "") {
 			return i, below

@@ -43,7 +43,8 @@ func newConnections(config ConnConfig, socket string) (*connections, error) {
 		base := cleanhttp.DefaultPooledTransport()
 		base.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 			if socket != "" {
-				network, address = "unix", socket
+				network = "unix"
+				address = socket
 			}
 			return dial(ctx, network, address)
 		}
@@ -61,7 +62,8 @@ func newConnections(config ConnConfig, socket string) (*connections, error) {
 		}
 		conns.pool = agentconn.New(base, conns.tlsConfig, config.MaxConns)
 	}
-	conns.client.Transport, conns.client.CheckRedirect = conns, checkRedirect
+	conns.client.Transport = conns
+	conns.client.CheckRedirect = checkRedirect
 	for _, wrap := range config.Wrappers {
 		conns.client.Transport = wrap(conns.client.Transport)
 		if conns.client.Transport == nil {
@@ -113,7 +115,8 @@ type otherHostKey struct{}
 // tlsConfig returns the TLS configuration of a connection to an agent whose certificate has a name.
 func (c *connections) tlsConfig(name string) *tls.Config {
 	config := c.config.TLS().Clone()
-	config.MinVersion, config.NextProtos = max(config.MinVersion, tls.VersionTLS12), nil // agents speak HTTP/1.1
+	config.MinVersion = max(config.MinVersion, tls.VersionTLS12)
+	config.NextProtos = nil // agents speak HTTP/1.1
 	if name != "" && nomadName.MatchString(config.ServerName) {
 		config.ServerName = name
 	}

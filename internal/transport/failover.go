@@ -162,7 +162,8 @@ func (m *monitor) best(except []*agent, isCurrent func(*probe) bool) (best *agen
 			continue
 		}
 		if rank, _ := m.rankOf(agent); rank > bestRank {
-			best, bestRank = agent, rank
+			best = agent
+			bestRank = rank
 		}
 	}
 	if bestRank == seesLeader && m.region.isKnown() { // Otherwise one of the others may still contradict it.
@@ -253,7 +254,10 @@ func (a *agent) grace(rank rank) time.Duration {
 	return 0
 }
 
-func (m *monitor) keepAgent() { m.isComparing, m.behindSince = false, time.Time{} }
+func (m *monitor) keepAgent() {
+	m.isComparing = false
+	m.behindSince = time.Time{}
+}
 
 // move makes another agent the one in use.
 func (m *monitor) switchTo(to *agent, why error) {
@@ -273,7 +277,8 @@ func (m *monitor) learnFrom(current *agent) {
 
 // reviewAgent probes the agent of an attempt whose response is late, less often the longer that takes. It ends the attempt if the agent has been left.
 func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
-	req, current := attempt.request, m.inUse.Load()
+	req := attempt.request
+	current := m.inUse.Load()
 	threshold := max(attempt.agent.lateThreshold(), now.Sub(attempt.began)/2)
 	if !attempt.isOpen && attempt.agent.silence(attempt.began, now) >= threshold {
 		m.probeAgent(attempt.agent, threshold)

@@ -23,7 +23,8 @@ func tokenIn(header http.Header) (value *string, token string) {
 			case strings.EqualFold(name, "X-Nomad-Token") && text != "":
 				return &values[i], text
 			case strings.EqualFold(name, "Authorization") && strings.EqualFold(scheme, "Bearer"):
-				value, token = &values[i], credentials
+				value = &values[i]
+				token = credentials
 			}
 		}
 	}

@@ -120,7 +120,8 @@ func (m *monitor) gossip(ctx context.Context, req *request) gossip {
 func (m *monitor) probeMembers(members *membersProbe, req *request) {
 	var list memberList
 	probe := req.newProbe(membersPath, "")
-	probe.region, probe.MaxSize = "", cmp.Or(req.config.MaxResponseSize, largeResponse)
+	probe.region = ""
+	probe.MaxSize = cmp.Or(req.config.MaxResponseSize, largeResponse)
 	m.start(&members.probe, func() error { return m.fetchFromAgentInUse(probe, probeTimeout, &list) }, func() {
 		members.gossip.isUnavailable = errors.Is(members.err, ErrUnavailable)
 		if members.err == nil {

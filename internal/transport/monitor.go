@@ -108,12 +108,16 @@ func (m *monitor) start(probe *probe, run func() error, apply func()) {
 	if m.conns.lifetime.Err() != nil {
 		return
 	}
-	probe.isRunning, probe.began = true, time.Now()
+	probe.isRunning = true
+	probe.began = time.Now()
 	go func() {
 		err := run()
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		probe.isRunning, probe.ended, probe.resultBegan, probe.err = false, time.Now(), probe.began, err
+		probe.isRunning = false
+		probe.ended = time.Now()
+		probe.resultBegan = probe.began
+		probe.err = err
 		apply()
 		m.update()
 	}()
@@ -176,7 +180,8 @@ func (m *monitor) wakeIn(delay time.Duration) {
 func (m *monitor) update() {
 	if m.demand > 0 && m.conns.lifetime.Err() == nil {
 		m.compareAgents()
-		now, tick := time.Now(), longTick
+		now := time.Now()
+		tick := longTick
 		for attempt := range m.attempts {
 			m.review(attempt, now)
 			if !attempt.request.mayTakeLong() || attempt.agent.probe.isRunning || m.isComparing {
@@ -197,7 +202,8 @@ func (m *monitor) watch(attempt *attempt) {
 	if attempt.agent == nil || req.pinned != nil || !m.hasAlternatives && !m.resendsAfterElection(req) {
 		return
 	}
-	attempt.monitor, attempt.ticket.HasAlternative = m, m.hasAlternatives || req.isProbe
+	attempt.monitor = m
+	attempt.ticket.HasAlternative = m.hasAlternatives || req.isProbe
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.attempts[attempt] = struct{}{}
@@ -266,7 +272,9 @@ func (m *monitor) report(req *request, last result) {
 		}
 		m.leaderOf(req.targetRegion()).addFailure(req, req.wrap(last.err))
 	case last.err == nil:
-		last.agent.servedAt, m.config, m.hasSucceeded = time.Now(), req.config, true
+		last.agent.servedAt = time.Now()
+		m.config = req.config
+		m.hasSucceeded = true
 		if last.res.Header.Get(indexHeader) != "" && !req.route.isLocal { // Only servers know an index.
 			m.leaderOf(req.targetRegion()).addSuccess(req, last.took)
 		}

@@ -164,7 +164,8 @@ func (m *monitor) awaitLeader(ctx context.Context, req *request, limit time.Dura
 	defer cancel()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	state, calledAt := m.outageOf(req), time.Now()
+	state := m.outageOf(req)
+	calledAt := time.Now()
 	for state.isInDoubt(req.config) {
 		isCurrent := !state.probe.isRunning && state.probe.ended.After(calledAt.Add(-probePause))
 		if isCurrent && state.outage == nil {
@@ -192,12 +193,14 @@ func (m *monitor) probeReachable(state *outageState, req *request) {
 		query = ""
 	}
 	probe := req.newProbe(leaderPath, query)
-	probe.class, probe.failsFast = read, false // It is sent again when there is a new leader.
+	probe.class = read
+	probe.failsFast = false // It is sent again when there is a new leader.
 	var body []byte
 	m.start(&state.probe, func() error {
 		return m.fetchFromAgentInUse(probe, leaderWait+time.Second, &body) // An agent without a leader says so within that time.
 	}, func() {
-		err, region := state.probe.err, m.leaderOf(probe.targetRegion())
+		err := state.probe.err
+		region := m.leaderOf(probe.targetRegion())
 		region.usedAt = time.Now()
 
 		// The monitor must learn of a new leader before it lets the waiting requests go. Otherwise it
@@ -261,7 +264,8 @@ func (m *monitor) probeName(state *leaderState, req *request, maxAge time.Durati
 func (m *monitor) probeNow(ctx context.Context, req *request, reason error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	state, calledAt := m.outageOf(req), time.Now()
+	state := m.outageOf(req)
+	calledAt := time.Now()
 	state.reason = cmp.Or(reason, state.reason)
 	if state.outage != nil && !state.probe.isDue(probePause) {
 		return state.outage

@@ -91,7 +91,8 @@ func (r *request) withOutcome(err error) error {
 // forOtherClients returns the result of a request through HTTPClient. Nomad's official client keeps only the status and the body of a response for Classify,
 // so what they do not say is added to the body. That does not help with a 404 or a 409, which it takes for an answer. These become errors.
 func (r *request) forExternalClient(last result) (*http.Response, error) {
-	res, response := last.res, &StatusError{}
+	res := last.res
+	response := &StatusError{}
 	if res == nil {
 		return nil, r.withOutcome(r.withAgent(last.err))
 	}
@@ -115,7 +116,8 @@ func (r *request) forExternalClient(last result) (*http.Response, error) {
 	}
 	if notes != "" {
 		text := strings.TrimSpace(*response.Body) + notes
-		res.Body, res.ContentLength = readCloser{strings.NewReader(text), res.Body}, int64(len(text))
+		res.Body = readCloser{strings.NewReader(text), res.Body}
+		res.ContentLength = int64(len(text))
 		res.Header.Del("Content-Encoding")
 		res.Header.Set("Content-Length", strconv.Itoa(len(text)))
 	}

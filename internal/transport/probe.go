@@ -25,14 +25,16 @@ func newProbe(config *Config, path, query string) *request {
 		httpReq.Header.Set("Accept-Encoding", "gzip")
 	}
 	probe := newRequest(config, httpReq, path, &Options{OwnRegion: true, MaxSize: SmallResponse, Endpoint: Endpoint{Path: path}})
-	probe.namespace, probe.isProbe = "", true
+	probe.namespace = ""
+	probe.isProbe = true
 	return probe
 }
 
 // newProbe makes a probe on behalf of a request. It is for the same region, and has the same token and headers, which a proxy may require.
 func (r *request) newProbe(path, query string) *request {
 	probe := newProbe(r.config, path, query)
-	probe.region, probe.callerToken = r.targetRegion(), r.callerToken
+	probe.region = r.targetRegion()
+	probe.callerToken = r.callerToken
 	for name, values := range r.original.Header {
 		if !perRequestHeader.MatchString(name) {
 			probe.original.Header[name] = slices.Clone(values)
@@ -47,7 +49,8 @@ var perRequestHeader = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expe
 // newTokenProbe makes a probe with a token, for the agent that has responded to a request.
 func (r *request) newTokenProbe(path, token string) *request {
 	probe := newProbe(r.config.withToken(token), path, "")
-	probe.agent, probe.region = r.agent, r.config.Region
+	probe.agent = r.agent
+	probe.region = r.config.Region
 	return probe
 }
 

@@ -84,7 +84,8 @@ func (g *region) namesKnownServer(agent *agent) bool {
 // No other address must contradict the agent. That is not enough if the options name another region than its own, or while the first address may only be slow.
 // Then the first address must be one of its servers, or most addresses must agree with it.
 func (g *region) verifyAtStart(agent *agent) error {
-	first, agreeing := g.given[0], 1
+	first := g.given[0]
+	agreeing := 1
 	for _, other := range g.given[1:] {
 		switch {
 		case other == agent, len(agent.status.servers) == 0, len(other.status.servers) == 0:
@@ -121,7 +122,8 @@ func (g *region) learn(agent *agent) {
 	if !isCurrent || len(servers) == 0 {
 		return
 	}
-	g.servers, g.source = servers, agent
+	g.servers = servers
+	g.source = agent
 	if g.discovery == nil {
 		return
 	}

@@ -172,7 +172,10 @@ func (r *request) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 		return nil, err
 	}
 	httpReq := r.original.Clone(ctx)
-	httpReq.Body, httpReq.GetBody, httpReq.ContentLength, httpReq.RequestURI = body, r.body.get, r.body.length, ""
+	httpReq.Body = body
+	httpReq.GetBody = r.body.get
+	httpReq.ContentLength = r.body.length
+	httpReq.RequestURI = ""
 	if httpReq.Header == nil {
 		httpReq.Header = http.Header{}
 	}
@@ -185,7 +188,9 @@ func (r *request) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	}
 
 	address := r.agent.url
-	httpReq.URL.Scheme, httpReq.URL.Host, httpReq.Host = address.Scheme, address.Host, address.Host
+	httpReq.URL.Scheme = address.Scheme
+	httpReq.URL.Host = address.Host
+	httpReq.Host = address.Host
 	SetPath(httpReq.URL, address.EscapedPath()+r.path)
 	if query := withDefault(withDefault(r.query, "namespace", r.namespace), "region", r.region); len(query) > len(r.query) {
 		httpReq.URL.RawQuery = query.Encode()

@@ -93,7 +93,8 @@ func (s *retrier) prepare(ctx context.Context) error {
 // try makes one attempt, and tells the monitor what came of it.
 func (s *retrier) try(ctx context.Context, to *agent) result {
 	defer s.releaseBudget()
-	req, began := s.request, time.Now()
+	req := s.request
+	began := time.Now()
 	if to == nil {
 		var err error
 		if to, err = s.monitor.pick(ctx, req); err != nil {
@@ -277,8 +278,10 @@ func asTemporaryRoleError(err error) error {
 
 // awaitRetry ends a round that has failed. It reports whether there is another one, and waits until that can begin.
 func (s *retrier) awaitRetry(ctx context.Context) bool {
-	req, failed := s.request, s.outcome
-	s.tried, s.errors = nil, nil
+	req := s.request
+	failed := s.outcome
+	s.tried = nil
+	s.errors = nil
 	if !req.mayRetry(failed.err) {
 		return false
 	}

@@ -23,7 +23,8 @@ var errStopping = errors.New("nomad: the agent returned an empty response, proba
 // server counts only if the agent is not being stopped.
 func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bool {
 	req := attempt.request
-	index, knowsLeader := res.Header.Get(indexHeader), res.Header.Get(knownLeaderHeader)
+	index := res.Header.Get(indexHeader)
+	knowsLeader := res.Header.Get(knownLeaderHeader)
 	if knowsLeader == "false" && res.Header.Get(lastContactHeader) != "0" { // A server without a leader may answer only stale reads.
 		return !req.isStale()
 	}
@@ -103,7 +104,8 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 
 	ask := func(path string, out any) error {
 		probe := r.newProbe(path, "")
-		probe.agent, probe.region = r.agent, ""
+		probe.agent = r.agent
+		probe.region = ""
 		return probe.fetch(ctx, conns, out)
 	}
 	var health struct {
@@ -112,7 +114,8 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 	if ask(healthPath, &health) == nil && health.Server != nil {
 		return false // A server needs nobody to pass its requests on.
 	}
-	for passed, dropped := 0, 0; passed < probes && dropped < probes; {
+	var passed, dropped int
+	for passed < probes && dropped < probes {
 		var regions []string
 		err := ask(regionsPath, &regions)
 		response, isResponse := errors.AsType[*StatusError](err)

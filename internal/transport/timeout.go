@@ -27,7 +27,8 @@ func (w *Watchdog) Start(ctx context.Context, stall time.Duration) context.Conte
 
 // guard is Start for a context that can already be cancelled.
 func (w *Watchdog) guard(ctx context.Context, cancel context.CancelCauseFunc, stall time.Duration) {
-	w.ctx, w.cancel = ctx, cancel
+	w.ctx = ctx
+	w.cancel = cancel
 	if stall == 0 {
 		return
 	}
@@ -113,7 +114,8 @@ func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, con
 
 // Cause returns why a context has ended, or nil if it has not.
 func Cause(ctx context.Context) error {
-	err, why := ctx.Err(), context.Cause(ctx)
+	err := ctx.Err()
+	why := context.Cause(ctx)
 	if _, isFromLibrary := why.(*cause); isFromLibrary || err == why {
 		return why
 	}

@@ -83,7 +83,8 @@ func (r *request) chooseToken() {
 	if r.agent == nil {
 		return
 	}
-	r.token, r.renewedToken = r.config.Token.current(), ""
+	r.token = r.config.Token.current()
+	r.renewedToken = ""
 	if _, isInvalid := r.config.Token.Former.find(r.callerToken); isInvalid && !r.route.isAboutToken {
 		r.renewedToken = r.token
 	}

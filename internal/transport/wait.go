@@ -55,7 +55,8 @@ func (s *retrier) backOff(ctx context.Context) bool {
 
 // pause returns how long to pause before the next retry, or false if the request must not wait that long.
 func (s *retrier) pause() (time.Duration, bool) {
-	req, failed := s.request, s.outcome
+	req := s.request
+	failed := s.outcome
 	if !s.waitsForCluster() && hasWaited(failed.err) {
 		return 0, false
 	}
