@@ -10,53 +10,78 @@ import (
 	"time"
 )
 
-// Call is what package nomad knows about one of its requests, beyond the request itself. Afterwards it makes errors that name the agent which was asked.
+// A Call carries the information that package nomad has about one of its requests and that an
+// http.Request cannot express. After the request has been sent, the Call creates errors that name
+// the agent which received it.
 //
-// The URL of the request begins with the first address. The Transport follows its redirects, and takes its headers for secrets and never for an ACL token.
-// The caller limits its time, with the context.
+// The request's URL must begin with the first address, and the caller must put the timeout into the
+// context. The Transport follows redirects for such a request. It treats the request's headers as
+// secrets, and does not look for an ACL token in them.
 type Call struct {
 	Options
 
-	transport *Transport // nil until the request is sent
+	// transport is nil until the request is sent.
+	transport *Transport
 	request   *request
 	result    result
 }
 
-// Options say what a Transport cannot see in a request.
+// Options describe the properties of a request that the Transport cannot derive from the request
+// itself.
 type Options struct {
-	// Idempotent is Request.Idempotent.
+	// Idempotent allows a write to be sent again even if it may already have been applied.
 	Idempotent bool
 
-	// Wait is how long the request may take beyond Config.Timeout, as for a profile.
+	// Wait is how long the request may take in addition to Config.Timeout, such as the duration of
+	// a CPU profile.
 	Wait time.Duration
 
-	// OwnRegion says that the request is for the agent's own region, and not for Config.Region.
+	// OwnRegion directs the request to the agent's own region instead of Config.Region.
 	OwnRegion bool
 
-	// MaxSize is the limit of the response's body in bytes, and AllowHTML accepts a web page. Neither is for streams.
+	// MaxSize limits the size of the response body in bytes, and AllowHTML accepts a web page as a
+	// response. Neither applies to streams.
 	MaxSize   int64
 	AllowHTML bool
 
-	// BeginStream makes the response a stream, and reads what has to arrive before the attempt has succeeded. It is not called for a response that reports a
-	// failure.
+	// If BeginStream is not nil, the response is treated as a stream. The function reads whatever
+	// must arrive before the attempt counts as a success. It is not called for an error response.
 	BeginStream func(ctx context.Context, res *http.Response) error
 
-	// Query is what the query of the URL was encoded from. A name without values is lost there, and keeps the Client's namespace or region from being added.
+	// Query holds the values from which the URL's query was encoded. It is needed because encoding
+	// drops a name without values, and such a name prevents the Client's namespace or region from
+	// being added.
 	Query url.Values
 
-	// Endpoint says what the failures of the request mean.
+	// Endpoint is used to classify the request's error responses.
 	Endpoint Endpoint
 }
 
-// Endpoint has what is needed to classify and explain the failures of an endpoint. All fields are optional.
+// An Endpoint holds the information that is needed to classify and explain the error responses of
+// an API endpoint. All fields are optional.
 type Endpoint struct {
-	Name      string         // the method that calls it
-	Path      string         // the path below the address of an agent
-	Role      string         // the required role of the agent: server or client
-	ACL       string         // the required ACL capability
-	Since     string         // the Nomad version that added it, where supported agents may be older
-	Unhealthy int            // the status with which it sends its document if something is unhealthy
-	Secrets   *regexp.Regexp // what is secret in its messages
+	// Name is the name of the Go method that calls the endpoint.
+	Name string
+
+	// Path is the endpoint's path, relative to an agent's address.
+	Path string
+
+	// Role is the role that the agent must have, either "server" or "client".
+	Role string
+
+	// ACL is the ACL capability that the endpoint requires.
+	ACL string
+
+	// Since is the Nomad version that added the endpoint. It is empty if all supported versions
+	// have it.
+	Since string
+
+	// Unhealthy is the error status with which the endpoint sends a regular health report when
+	// something is unhealthy.
+	Unhealthy int
+
+	// Secrets matches the parts of the endpoint's error messages that must be redacted.
+	Secrets *regexp.Regexp
 }
 
 type (
@@ -65,22 +90,24 @@ type (
 	idempotentKey struct{}
 )
 
-// WithCall returns a context for the request of a Call.
+// WithCall returns a copy of ctx that carries call. The request must be sent with that context.
 func WithCall(ctx context.Context, call *Call) context.Context {
 	return context.WithValue(ctx, callKey{}, call)
 }
 
-// FailFast is nomad.FailFast.
+// FailFast returns a copy of ctx whose requests do not wait for the cluster to recover. It
+// implements nomad.FailFast.
 func FailFast(ctx context.Context) context.Context {
 	return context.WithValue(ctx, failFastKey{}, true)
 }
 
-// Idempotent is nomad.Idempotent.
+// Idempotent returns a copy of ctx whose writes may be sent more than once. It implements
+// nomad.Idempotent.
 func Idempotent(ctx context.Context) context.Context {
 	return context.WithValue(ctx, idempotentKey{}, true)
 }
 
-// roundTripCall sends the request of a Call.
+// roundTripCall sends a request from package nomad, and stores the result in call.
 func (t *Transport) roundTripCall(httpReq *http.Request, call *Call) (*http.Response, error) {
 	path := strings.TrimPrefix(httpReq.URL.EscapedPath(), t.config.Addresses[0].EscapedPath())
 	call.transport = t
@@ -93,27 +120,32 @@ func (t *Transport) roundTripCall(httpReq *http.Request, call *Call) (*http.Resp
 	return call.result.res, nil
 }
 
-// Failure returns what the response means if it reports a failure, and otherwise nil.
+// Failure returns the error that the response reports, or nil if the response is a success.
 func (c *Call) Failure() error { return c.result.err }
 
-// Body returns the decompressed body of a response that is no stream. It is valid until the response is closed.
+// Body returns the decompressed response body. It must not be called for a stream. The slice is
+// valid until the response is closed.
 func (c *Call) Body() []byte { return c.result.res.Body.(*bufferedBody).buffer.Bytes() }
 
-// Address returns the address of the agent that was asked last, for people.
+// Address returns the address of the last agent that was tried, in a form that is suitable for
+// messages.
 func (c *Call) Address() string { return c.request.address() }
 
-// Redact returns text from the network on one line, without the secrets of the request.
+// Redact prepares text from the network for an error message. It removes the request's secrets and
+// puts the text on one line.
 func (c *Call) Redact(text string) string { return c.request.redact(text) }
 
-// Wrap adds the request to an error and, for a write, whether it may have taken effect.
+// Wrap adds the request's method and URL to err. For a write that may have taken effect, the result
+// also matches ErrOutcomeUnknown.
 func (c *Call) Wrap(err error) error { return c.request.withOutcome(c.request.wrap(err)) }
 
-// NewError makes an error of a response whose meaning the caller knows.
+// NewError returns a StatusError for a response that the caller has already classified.
 func (c *Call) NewError(status int, text string, kinds ...error) *StatusError {
 	return c.request.statusError(status, text, kinds...)
 }
 
-// HasUnknownToken finds out whether the agent that was asked last does not know the token of the request.
+// HasUnknownToken reports whether the request's token has since been replaced, or is rejected by
+// the last agent that was tried. It sends up to two probes to find out.
 func (c *Call) HasUnknownToken(ctx context.Context) bool {
 	req := c.request
 	isRefused := func(path string) bool {
@@ -122,5 +154,6 @@ func (c *Call) HasUnknownToken(ctx context.Context) bool {
 	if req.config.Token.hasChanged(req.token) || isRefused("/v1/agent/self") {
 		return true
 	}
-	return req.config.Region != "" && isRefused(selfTokenPath) // Another region has tokens of its own.
+	// Each region has its own tokens, so the region of the request has to be asked too.
+	return req.config.Region != "" && isRefused(selfTokenPath)
 }

@@ -7,16 +7,17 @@ import (
 	"strings"
 )
 
-// certificateHint returns what to do about a TLS handshake in which one side has refused the other's
-// certificate, or "" for any other error. It looks at the text, because the program's own transport
-// may not keep the type of an error.
+// certificateHint returns advice for a TLS handshake in which one side rejected the other's
+// certificate. For any other error it returns "". It matches the error's text, because a custom
+// transport may not preserve the error's type.
 func certificateHint(err error, req *request, conns *connections) string {
 	has := func(text string) bool { return strings.Contains(err.Error(), text) }
 	settings := func(fields, variables string) string {
 		if req.isFromLibrary {
 			return fields + " or " + variables
 		}
-		return variables + " (or the same setting in your program)" // It may have no nomad.TLS.
+		// A program that uses an external client may not configure TLS through nomad.TLS.
+		return variables + " (or the same setting in your program)"
 	}
 	const refused = "the agent refused the client certificate"
 	switch {
@@ -28,12 +29,14 @@ func certificateHint(err error, req *request, conns *connections) string {
 	case has("tls: expired certificate"):
 		return refused + ", because it has expired or is not valid yet"
 	case has("tls: unknown certificate authority"), has("tls: certificate required") && conns.hasClientCertificate():
-		// Go withholds a certificate from an agent that asks for one from another authority.
+		// Go does not send its client certificate if the agent asks for one from a different
+		// authority.
 		return refused + ": it does not trust the authority of the client certificate, which may be from another cluster"
 	case has("tls: certificate required"):
 		return "the agent requires a client certificate: set " +
 			settings("TLS.CertFile and KeyFile,", "NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY")
-	case has("tls: bad certificate") && !conns.hasClientCertificate(): // Agents built before Go 1.21 have no other alert.
+	case has("tls: bad certificate") && !conns.hasClientCertificate():
+		// Agents built with Go 1.20 or earlier also send this alert for a missing certificate.
 		return "the agent requires a valid client certificate: set " +
 			settings("TLS.CertFile and KeyFile,", "NOMAD_CLIENT_CERT and NOMAD_CLIENT_KEY")
 	case has("tls: bad certificate"), has("tls: unsupported certificate"), has("tls: revoked certificate"), has("tls: unknown certificate"):
@@ -53,8 +56,9 @@ func (c *connections) hasClientCertificate() bool {
 	return config != nil && (len(config.Certificates) > 0 || config.GetClientCertificate != nil)
 }
 
-// isCertificate reports whether a TLS handshake failed because one side refused the other's certificate. Other alerts can
-// end a connection on which the agent has received a request.
+// isCertificate reports whether a TLS handshake failed because one side rejected the other's
+// certificate. Other TLS alerts do not count, because they can also occur after the agent has
+// received a request.
 func isCertificate(err error) bool {
 	return errors.As(err, new(*tls.CertificateVerificationError)) || isTLSAlert(err) && strings.Contains(err.Error(), "certificate")
 }

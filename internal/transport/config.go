@@ -9,33 +9,55 @@ import (
 	"time"
 )
 
-// Config has the options of a Client in which its copies can differ. The functions of package nomad with the same names document them. It must not change
-// once a Transport has it.
+// Config holds the options that can differ between a Client and its copies. They are documented on
+// the corresponding With functions of package nomad. A Config must not be modified after it has
+// been passed to a Transport.
 type Config struct {
-	Addresses    []*url.URL // of the agents, with no slash at the end
-	Socket       string     // the path of a unix socket, in place of the host
-	Discovery    *Discovery // nil without WithDiscovery
-	ServerName   string     // in the agent's certificate, in place of one of Nomad's in the TLS configuration
-	HasCertFiles bool       // the certificates come from files, which can be replaced
+	// Addresses lists the URLs of the agents, without trailing slashes.
+	Addresses []*url.URL
+
+	// Socket is the path of a unix socket. If it is set, it is dialed instead of the URL's host.
+	Socket string
+
+	// Discovery is nil unless WithDiscovery is used.
+	Discovery *Discovery
+
+	// ServerName is the name to expect in the agent's certificate. It overrides the name in the TLS
+	// configuration if that has Nomad's form, such as server.global.nomad.
+	ServerName string
+
+	// HasCertFiles is set if the certificates are read from files, which may be replaced at any
+	// time.
+	HasCertFiles bool
 
 	Region    string
 	Namespace string
 	Token     Token
-	Header    http.Header // of all requests
 
-	Timeout         time.Duration
-	StreamTimeout   time.Duration // replaces Timeout for streams, which ignore http.Client.Timeout
-	Retries         int
-	WaitForReady    bool
-	MaxResponseSize int64 // 0 for the limits of the endpoints
-	Compression     bool
-	Logger          *slog.Logger
+	// Header is added to every request to an agent.
+	Header http.Header
 
-	// PublicError returns what errors.As finds for a StatusError, which programs cannot name.
+	Timeout time.Duration
+
+	// StreamTimeout takes the place of Timeout for streams, to which http.Client.Timeout does not
+	// apply.
+	StreamTimeout time.Duration
+
+	Retries      int
+	WaitForReady bool
+
+	// MaxResponseSize limits a response in bytes. If it is 0, each endpoint has its default limit.
+	MaxResponseSize int64
+
+	Compression bool
+	Logger      *slog.Logger
+
+	// PublicError converts a StatusError into the public error type that errors.As should find.
+	// Programs cannot refer to StatusError, because this package is internal.
 	PublicError func(*StatusError) error
 }
 
-// Address returns the address of the agent, of several the first, for people.
+// Address returns the first address in a form that is suitable for messages.
 func (c *Config) Address() string {
 	if c.Socket != "" {
 		return "unix://" + c.Socket
@@ -43,7 +65,8 @@ func (c *Config) Address() string {
 	return c.Addresses[0].String()
 }
 
-// display returns the address of an agent, for people.
+// display returns an agent's address in a form that is suitable for messages. For a nil agent it
+// returns the first address.
 func (c *Config) display(agent *agent) string {
 	if agent == nil || c.Socket != "" {
 		return c.Address()
@@ -51,11 +74,14 @@ func (c *Config) display(agent *agent) string {
 	return agent.url.String()
 }
 
-// addressOf returns the index of the address that a request is for, and the path below that address. For another host the index is -1. A proxy forwards a
-// request to its Host, and Nomad's official client leaves out the path of an address.
+// addressOf returns the index of the configured address that a request is directed to, and the
+// request's path relative to that address. The index is -1 if no address matches. A path that
+// starts with /v1/ matches even without the address's path prefix, because Nomad's official client
+// omits that prefix.
 func (c *Config) addressOf(req *http.Request) (index int, path string) {
 	path = req.URL.EscapedPath()
-	if strings.Contains(req.URL.Path+"/", "/../") { // It leads out of the path of an address.
+	if strings.Contains(req.URL.Path+"/", "/../") {
+		// Such a path could escape from the path prefix of an address.
 		return -1, path
 	}
 	for i, address := range c.Addresses {
@@ -71,39 +97,50 @@ func (c *Config) addressOf(req *http.Request) (index int, path string) {
 	return -1, path
 }
 
-// isFor reports whether a request has the scheme and the host of an address.
+// targetsAddress reports whether a request has the scheme and host of address. A request whose Host
+// field names a different host does not match, because a proxy would forward it there.
 func targetsAddress(req *http.Request, address *url.URL) bool {
 	hasOtherHost := req.Host != "" && !strings.EqualFold(req.Host, req.URL.Host)
 	return req.URL.Scheme == address.Scheme && hostOf(req.URL) == hostOf(address) && !hasOtherHost
 }
 
-// withToken returns a Config with a fixed token, or with none if it is empty.
+// withToken returns a copy of c that uses the given token, or no token if it is empty.
 func (c *Config) withToken(token string) *Config {
 	other := *c
 	other.Token = Token{Fixed: token}
 	return &other
 }
 
-// withoutHeaders returns a Config with which a request carries no password and no header of WithHeader.
+// withoutHeaders returns a copy of c that sends neither the password nor the headers set with
+// WithHeader.
 func (c *Config) withoutHeaders() *Config {
 	other := *c
 	other.Header = http.Header{"User-Agent": c.Header["User-Agent"]}
 	return &other
 }
 
-// hasHeaders reports whether requests carry a password or a header of WithHeader.
+// hasHeaders reports whether c includes a password or a header set with WithHeader.
 func (c *Config) hasHeaders() bool { return len(c.Header) > len(c.withoutHeaders().Header) }
 
-// Discovery is what WithDiscovery sets.
+// Discovery holds the settings of WithDiscovery.
 type Discovery struct {
-	Port int // the HTTP port of the servers; 0 for that of the first address
+	// Port is the HTTP port of the servers. If it is 0, the port of the first address is used.
+	Port int
 }
 
-// ConnConfig has the options of a Client that take effect when connections are made. Its copies share them.
+// ConnConfig holds the options that determine how connections are made. A Client shares them with
+// its copies.
 type ConnConfig struct {
-	TLS        func() *tls.Config // returns the configuration for a new connection
-	TLSName    string             // the ServerName of that configuration
-	HTTPClient *http.Client       // whose transport is used in place of the pool, and of TLS and MaxConns
-	Wrappers   []func(http.RoundTripper) http.RoundTripper
-	MaxConns   int
+	// TLS returns the TLS configuration for a new connection.
+	TLS func() *tls.Config
+
+	// TLSName is the ServerName of the configuration that TLS returns.
+	TLSName string
+
+	// If HTTPClient is not nil, its transport replaces the connection pool, and TLS and MaxConns
+	// are ignored.
+	HTTPClient *http.Client
+
+	Wrappers []func(http.RoundTripper) http.RoundTripper
+	MaxConns int
 }

@@ -22,14 +22,24 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// connections sends requests through the program's wrappers and the connection pool. A Transport shares it with its copies.
+// connections sends requests through the program's wrappers and the connection pool. It is shared
+// by a Transport and its copies.
 type connections struct {
-	config         ConnConfig
-	client         http.Client     // its Transport is the outermost wrapper
-	externalClient http.Client     // the same for requests through HTTPClient, whose own http.Client has the cookies and follows most redirects
-	pool           *agentconn.Pool // nil with WithHTTPClient
-	lifetime       context.Context // until the Client is closed
-	close          context.CancelFunc
+	config ConnConfig
+
+	// client sends this library's own requests. Its Transport is the outermost wrapper.
+	client http.Client
+
+	// externalClient sends the requests of external clients through the same wrappers. It leaves
+	// cookies and most redirects to the caller's own http.Client.
+	externalClient http.Client
+
+	// pool is nil if the program supplied its own transport with WithHTTPClient.
+	pool *agentconn.Pool
+
+	// lifetime is canceled when the Client is closed.
+	lifetime context.Context
+	close    context.CancelFunc
 
 	warnings warnings
 }
@@ -55,7 +65,7 @@ func newConnections(config ConnConfig, socket string) (*connections, error) {
 			return nil
 		}
 		base.DisableCompression = true
-		base.ForceAttemptHTTP2 = false // agents speak HTTP/1.1
+		base.ForceAttemptHTTP2 = false // Agents only speak HTTP/1.1.
 		base.MaxResponseHeaderBytes = 1 << 20
 		if socket != "" {
 			base.Proxy = nil
@@ -74,15 +84,19 @@ func newConnections(config ConnConfig, socket string) (*connections, error) {
 	return conns, nil
 }
 
-// send sends a request once. It sets how the response may be compressed, and keeps the program's own transport from changing that or repeating a write.
+// send sends a request once. It sets the Accept-Encoding header, and prevents a custom transport
+// from requesting compression or retrying a write on its own.
 func (c *connections) send(req *request, httpReq *http.Request) (*http.Response, error) {
 	hasCustomTransport := c.config.HTTPClient != nil
 	switch {
-	case req.config.Compression && httpReq.Header["Accept-Encoding"] != nil: // Whoever has asked for it decompresses it.
+	case req.config.Compression && httpReq.Header["Accept-Encoding"] != nil:
+		// Keep the header. The caller that asked for compression also decompresses the response.
 	case hasCustomTransport:
-		httpReq.Header.Set("Accept-Encoding", "identity") // Otherwise an http.Transport asks for gzip.
+		// Without this header, an http.Transport would ask for gzip.
+		httpReq.Header.Set("Accept-Encoding", "identity")
 	default:
-		delete(httpReq.Header, "Accept-Encoding") // Agents respond much faster without.
+		// Agents respond much faster without compression.
+		delete(httpReq.Header, "Accept-Encoding")
 	}
 	if hasCustomTransport && req.repeat != always {
 		hideIdempotencyKey(httpReq.Header)
@@ -93,14 +107,15 @@ func (c *connections) send(req *request, httpReq *http.Request) (*http.Response,
 	return c.externalClient.Do(httpReq)
 }
 
-// dial connects to an agent.
+// dial opens a connection with TCP keep-alives. For a host that is not one of the Client's agents,
+// it gives up after a second.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	if ctx.Value(otherHostKey{}) != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
 	}
-	// The agent's system has to answer within half a minute, or the connection ends.
+	// With these settings, a connection is closed if the peer's machine is unreachable for 30 s.
 	dialer := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 15 * time.Second, Interval: 5 * time.Second, Count: 3}}
 	if memory := agentconn.Memory.Load(); memory != nil {
 		return (*memory)(dialer.DialContext)(ctx, network, address)
@@ -108,28 +123,34 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return dialer.DialContext(ctx, network, address)
 }
 
-// nodeKey marks a request to another host than the agents. Nomad's official client sends it to a server if no connection can
-// be made soon.
+// otherHostKey is the context key that marks a request to a host which is not one of the Client's
+// agents. Such a request gets a short dial timeout, because Nomad's official client falls back to
+// its agent when it cannot connect to a node directly.
 type otherHostKey struct{}
 
-// tlsConfig returns the TLS configuration of a connection to an agent whose certificate has a name.
+// tlsConfig returns the TLS configuration for a new connection. If name is not empty, it replaces a
+// configured server name of Nomad's form, such as server.global.nomad.
 func (c *connections) tlsConfig(name string) *tls.Config {
 	config := c.config.TLS().Clone()
 	config.MinVersion = max(config.MinVersion, tls.VersionTLS12)
-	config.NextProtos = nil // agents speak HTTP/1.1
+	config.NextProtos = nil // Agents only speak HTTP/1.1.
 	if name != "" && nomadName.MatchString(config.ServerName) {
 		config.ServerName = name
 	}
 	return config
 }
 
-// nomadName is a name in a certificate that Nomad issues. Another region or role has another one.
+// nomadName matches the names in Nomad's certificates, which consist of the agent's role and
+// region.
 var nomadName = regexp.MustCompile(`^(server|client)\.[^.]+\.nomad$`)
 
-// RoundTrip sends a request. net/http has words and no types for some errors, which another transport may use otherwise.
+// RoundTrip sends a request through the pool or the custom transport, and translates errors that
+// net/http identifies only by their text. It does so only for the pool and for an http.Transport,
+// because other transports may use the same words with a different meaning.
 func (c *connections) RoundTrip(req *http.Request) (*http.Response, error) {
 	conns := c.base()
-	var hadConn *atomic.Bool // nil for the pool
+	// hadConn records whether a custom transport obtained a connection. It stays nil for the pool.
+	var hadConn *atomic.Bool
 	if c.pool == nil {
 		hadConn = new(atomic.Bool)
 		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { hadConn.Store(true) }}
@@ -158,13 +179,15 @@ func (c *connections) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, err
 }
 
-// connectionError is an error of the program's own transport after that has got a connection. It is temporary unless it is known to be permanent, so that
-// HTTP/2 and other protocols need no list.
+// A connectionError is an error that a custom transport returned after it had obtained a
+// connection. Such an error counts as temporary unless it is known to be permanent, which avoids
+// listing the errors of HTTP/2 and other protocols.
 type connectionError struct{ error }
 
 func (e connectionError) Unwrap() error { return e.error }
 
-// base returns the pool, or the transport that the program's http.Client has at the moment: a test may replace it.
+// base returns the pool, or else the transport of the program's http.Client. It looks that
+// transport up on every call, because a test may replace it.
 func (c *connections) base() http.RoundTripper {
 	if c.pool != nil {
 		return c.pool
@@ -172,14 +195,15 @@ func (c *connections) base() http.RoundTripper {
 	return cmp.Or(c.config.HTTPClient.Transport, http.DefaultTransport)
 }
 
-// CloseIdleConnections closes the connections that carry no request.
+// CloseIdleConnections closes the connections that are not carrying a request.
 func (c *connections) CloseIdleConnections() {
 	if conns, ok := c.base().(interface{ CloseIdleConnections() }); ok {
 		conns.CloseIdleConnections()
 	}
 }
 
-// Close closes the idle connections, and ends what waits for a retry.
+// Close closes the pool's idle connections, and interrupts the requests that are waiting for a
+// retry.
 func (c *connections) Close() {
 	c.close()
 	if c.pool != nil {
@@ -187,8 +211,8 @@ func (c *connections) Close() {
 	}
 }
 
-// checkRedirect decides whether to follow a redirect. Package http would send X-Nomad-Token to any host, and turn a PUT
-// into a GET.
+// checkRedirect returns an error if a redirect must not be followed. By default, net/http would
+// send X-Nomad-Token to any host, and could turn a PUT into a GET.
 func checkRedirect(req *http.Request, via []*http.Request) error {
 	from := via[len(via)-1]
 	switch {
@@ -206,7 +230,9 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// followOnlyToHTTPS follows a redirect from http to https that changes nothing else, so that the request keeps the Client's credentials.
+// followOnlyToHTTPS is the redirect policy for external clients. It follows a redirect from http to
+// https with the same host and path, so that the request keeps the Client's credentials. All other
+// redirects are returned to the caller.
 func followOnlyToHTTPS(req *http.Request, via []*http.Request) error {
 	from := via[len(via)-1].URL
 	if from.Scheme == req.URL.Scheme || from.Path != req.URL.Path || checkRedirect(req, via) != nil {
@@ -215,7 +241,8 @@ func followOnlyToHTTPS(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// hostOf returns the host of a URL, with its port if that is not the default.
+// hostOf returns the lowercased host of a URL, including the port unless it is the scheme's
+// default.
 func hostOf(u *url.URL) string {
 	host := strings.ToLower(u.Host)
 	switch u.Scheme {

@@ -5,15 +5,16 @@ import (
 	"strings"
 )
 
-// These headers of Nomad are written in the way in which package http stores them.
+// These names of Nomad's headers are in the canonical form that net/http uses for map keys.
 const (
 	indexHeader       = "X-Nomad-Index"
 	knownLeaderHeader = "X-Nomad-Knownleader"
 	lastContactHeader = "X-Nomad-Lastcontact"
 )
 
-// tokenIn returns the token in a header, and the value that it stands in. X-Nomad-Token takes precedence over Authorization, as for agents. A
-// program can set names that are not canonical.
+// tokenIn returns the ACL token in header, and a pointer to the header value that contains it.
+// X-Nomad-Token takes precedence over Authorization, as it does in Nomad. Names are compared
+// without regard to case, because a program can set keys that are not canonical.
 func tokenIn(header http.Header) (value *string, token string) {
 	for name, values := range header {
 		for i := range values {
@@ -31,8 +32,9 @@ func tokenIn(header http.Header) (value *string, token string) {
 	return value, token
 }
 
-// secretsOf returns what of headers must not appear in an error: their values, and the words in these, such as the token
-// after Bearer and each part of a Cookie.
+// secretsOf returns the strings in header that must not appear in an error. These are the header
+// values and their parts, such as the token after "Bearer", each cookie, and the basic auth
+// password.
 func secretsOf(header http.Header) (secrets []string) {
 	for name, values := range header {
 		switch name {
@@ -42,7 +44,8 @@ func secretsOf(header http.Header) (secrets []string) {
 		for _, value := range values {
 			parts := strings.FieldsFunc(value, func(char rune) bool { return char == ' ' || char == ';' })
 			for _, part := range append(parts, value) {
-				if len(part) >= 6 { // a shorter one would remove words from every message
+				// Redacting shorter strings would remove ordinary words from messages.
+				if len(part) >= 6 {
 					secrets = append(secrets, part)
 				}
 			}
@@ -52,8 +55,9 @@ func secretsOf(header http.Header) (secrets []string) {
 	return append(secrets, password)
 }
 
-// hideIdempotencyKey keeps an http.Transport from repeating a write by itself, which it does if it finds one of these headers. Nomad ignores them. They are still
-// sent, in lower case.
+// hideIdempotencyKey prevents an http.Transport from retrying a write on its own, which it does if
+// the request has an idempotency key header. That is unsafe, because Nomad ignores these headers.
+// They are still sent, but under lowercase names that net/http does not look for.
 func hideIdempotencyKey(header http.Header) {
 	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
 		if values, has := header[name]; has {

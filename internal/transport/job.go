@@ -8,8 +8,9 @@ import (
 	"io"
 )
 
-// readJob finds out which namespace and region a request with a job is for: those of the job, or else the Client's. Agents look at the query first, and
-// would take the Client's for those of the request.
+// readJob inspects the job in a request's body, if there is one. It makes the job's namespace and
+// region take precedence over the Client's. Otherwise the Client's values would be added to the
+// query, and agents prefer the query to the job.
 func (r *request) readJob(ctx context.Context) error {
 	if !r.route.hasJob {
 		return nil
@@ -26,12 +27,14 @@ func (r *request) readJob(ctx context.Context) error {
 	}
 	r.isMultiregion = r.isWrite && sent.Job.Multiregion != nil
 
-	// The official client's Job.Canonicalize fills in "default" and "global", so they do not count.
+	// The official client's Job.Canonicalize fills in the namespace "default" and the region
+	// "global", so these values are treated as unset.
 	if sent.Job.Region != "global" {
 		r.jobRegion = sent.Job.Region
 	}
 	if r.namespace+r.region == "" {
-		// The request is sent as it was made, so the body of an io.Reader is still sent only once.
+		// The Client has no namespace or region to add, so the request is left as it was. In
+		// particular, a body that could be read only once is still sent only once.
 		if isOneShot {
 			body, _ := r.body.open()
 			r.body = requestBody{upload: &upload{body: body}, length: r.original.ContentLength}
@@ -45,8 +48,8 @@ func (r *request) readJob(ctx context.Context) error {
 	return nil
 }
 
-// decodeBody decodes the body of a request into out, and keeps it for sending. A body that is not
-// such a document is for the agent to refuse, so only a failure to read it is an error.
+// decodeBody decodes the request's JSON body into out, and keeps a copy for sending. It returns an
+// error only if the body cannot be read. Rejecting malformed JSON is left to the agent.
 func (r *request) decodeBody(ctx context.Context, out any) error {
 	body, err := r.body.open()
 	if body == nil || err != nil {
@@ -61,8 +64,9 @@ func (r *request) decodeBody(ctx context.Context, out any) error {
 	return nil
 }
 
-// readAll reads a body and closes it. If the context ends first, it does not wait for a Read in progress, as package http does not either: closing some
-// readers, such as a terminal, ends no Read, and others cannot be closed.
+// readAll reads body to its end and closes it. Like net/http, it returns without waiting for a
+// pending Read when ctx ends, because some readers cannot be closed, and closing others, such as a
+// terminal, does not interrupt a Read.
 func readAll(ctx context.Context, body io.ReadCloser) ([]byte, error) {
 	defer body.Close()
 	type reading struct {

@@ -14,51 +14,101 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// request is what is to be sent, and what has become of it so far. It belongs to one goroutine. The monitor reads it only during an attempt.
+// A request holds what is to be sent, and the state that carries over from one attempt to the next.
+// It is owned by one goroutine. The monitor reads it only during an attempt.
 type request struct {
 	*Options
-	config   *Config
-	original *http.Request // newHTTPRequest adds the agent, the token and whatever else the Client sends
-	body     requestBody
-	route    *route
-	class    // the class of the route, unless the program calls the request idempotent
+	config *Config
 
-	path          string     // escaped, below the address of an agent
-	query         url.Values // without the Client's namespace and region
-	namespace     string     // it is added to a query that has none
-	region        string     // it is added to a query that has none; empty for the agent's own region
-	callerToken   string     // the token that it carries, if any
-	isFromLibrary bool       // this library has made it, so its headers are secret and its response is checked
-	isProbe       bool
-	failsFast     bool
-	blocking      time.Duration // how long a blocking query waits for a change; 0 for other requests
-	began         time.Time
-	deadline      time.Time // when there is no time left to send it again
+	// original is the caller's request. newHTTPRequest copies it for each attempt, and adds the
+	// agent's address, the token and the Client's other settings.
+	original *http.Request
 
-	// These two describe the job in the body, if there is one.
-	jobRegion     string // empty if the job names none
-	isMultiregion bool   // the request registers the job in several regions
+	body  requestBody
+	route *route
 
-	// isAboutOneAgent says that the Transport, and not the URL, has pinned the request.
+	// class is copied from the route, and then adjusted, for example if the program has marked the
+	// request as idempotent.
+	class
+
+	// path is the escaped path, relative to an agent's address.
+	path string
+
+	// query is the caller's query, without the Client's namespace and region.
+	query url.Values
+
+	// namespace and region are added to the query unless it already has these parameters. An empty
+	// region means the agent's own.
+	namespace string
+	region    string
+
+	// callerToken is the ACL token that an external client put into the request, if any.
+	callerToken string
+
+	// isFromLibrary is set if this library, and not an external client, created the request. Its
+	// headers are then treated as secrets, and its response is validated.
+	isFromLibrary bool
+
+	isProbe   bool
+	failsFast bool
+
+	// blocking is how long a blocking query waits for a change. It is 0 for other requests.
+	blocking time.Duration
+
+	began time.Time
+
+	// deadline is the time after which the request is no longer retried.
+	deadline time.Time
+
+	// jobRegion is the region that the job in the body names, if any. isMultiregion is set if the
+	// request registers a multiregion job.
+	jobRegion     string
+	isMultiregion bool
+
+	// isAboutOneAgent is set if the Transport pinned the request because it configures one agent or
+	// concerns that agent's node. It is not set if the URL selected the agent.
 	isAboutOneAgent bool
 
-	// These change from one attempt to the next.
-	pinned            *agent // the only agent that may get it, if there is one
-	agent             *agent // where it was sent last; nil for another host
-	token             string // the Client's token
-	renewedToken      string // it is sent in place of ownToken
-	attempts          int
-	mayHaveActed      bool // an agent may have carried out an attempt, also of a read
-	wasNomadConfirmed bool // the Client knew that its agents are Nomad's when the attempt began
-	wasDenied         bool // the last attempt has failed for lack of permission
-	hasLackedLeader   bool // the last attempt has failed because there was no leader
-	acceptsNotFound   bool // a 404 counts even without Nomad's mark
+	// The remaining fields change from one attempt to the next.
+
+	// pinned is the only agent that may receive the request, or nil if the request may fail over.
+	pinned *agent
+
+	// agent is the last agent that was tried. It is nil for a host that is not one of the Client's
+	// agents.
+	agent *agent
+
+	// token is the Client's ACL token at the time of the attempt.
+	token string
+
+	// If renewedToken is not empty, it is sent in place of a callerToken that is no longer valid.
+	renewedToken string
+
+	attempts int
+
+	// mayHaveActed is set once an agent may have carried out any of the attempts. It is maintained
+	// for reads as well as writes.
+	mayHaveActed bool
+
+	// wasNomadConfirmed is set if the addresses were known to lead to Nomad when the attempt began.
+	wasNomadConfirmed bool
+
+	// wasDenied is set if the last attempt failed with ErrPermissionDenied.
+	wasDenied bool
+
+	// hasLackedLeader is set if the last attempt failed because there was no leader.
+	hasLackedLeader bool
+
+	// acceptsNotFound makes the next attempt attribute a 404 to Nomad, even if it looks like a
+	// proxy's.
+	acceptsNotFound bool
 }
 
-// noOptions are the Options of requests through HTTPClient.
+// noOptions is used for the requests of external clients, which have no Options.
 var noOptions Options
 
-// newRequest reads a request, whose path below the address of an agent is given. Only this library's own requests have Options.
+// newRequest creates a request from httpReq. path is the escaped path relative to an agent's
+// address. opts is nil for the request of an external client.
 func newRequest(config *Config, httpReq *http.Request, path string, opts *Options) *request {
 	ctx := httpReq.Context()
 	req := &request{
@@ -81,7 +131,9 @@ func newRequest(config *Config, httpReq *http.Request, path string, opts *Option
 	if req.repeat == never && (req.Idempotent || ctx.Value(idempotentKey{}) != nil) {
 		req.repeat = always
 	}
-	if !req.isStream { // For the event stream, the index says where it begins.
+	// In a request for a stream, the index parameter is the starting point and does not make the
+	// request a blocking query.
+	if !req.isStream {
 		req.blocking = blockingWait(req.query)
 	}
 	if req.isFromLibrary {
@@ -93,7 +145,8 @@ func newRequest(config *Config, httpReq *http.Request, path string, opts *Option
 	return req
 }
 
-// setDeadline sets when the retries end. The Wait of a profile is not added, because a retry would need all of it.
+// setDeadline sets the time after which the request is no longer retried. Options.Wait is not
+// added, because a retry of a profile would need that whole duration again.
 func (r *request) setDeadline() {
 	r.deadline = r.began.Add(r.timeout())
 	if deadline, ok := r.original.Context().Deadline(); ok && deadline.Before(r.deadline) {
@@ -101,18 +154,20 @@ func (r *request) setDeadline() {
 	}
 }
 
-// shortenWait makes a blocking query wait for at most this much longer.
+// shortenWait limits the remaining wait time of a blocking query to left.
 func (r *request) shortenWait(left time.Duration) {
 	r.blocking = min(r.blocking, time.Since(r.began)+left)
 	r.setDeadline()
 }
 
-// blockingWait returns how long a query asks to wait for a change, or 0 if it is no blocking query.
+// blockingWait returns how long a query asks the agent to wait for a change, or 0 if it is not a
+// blocking query.
 func blockingWait(query url.Values) time.Duration {
 	if index := query.Get("index"); index == "" || index == "0" {
 		return 0
 	}
-	const longest = 5 * time.Minute // Agents wait no longer.
+	// This is how long agents wait by default, and also their maximum.
+	const longest = 5 * time.Minute
 	wait, err := time.ParseDuration(query.Get("wait"))
 	if err != nil || wait <= 0 || wait > longest {
 		return longest
@@ -120,10 +175,11 @@ func blockingWait(query url.Values) time.Duration {
 	return wait
 }
 
-// BlockingWait returns how long an agent may hold a request until something changes, or 0 if it is no blocking query.
+// BlockingWait returns the longest time for which an agent may hold a request with this query,
+// including the agent's jitter. It returns 0 if the query is not a blocking query.
 func BlockingWait(query url.Values) time.Duration { return withJitter(blockingWait(query)) }
 
-// withJitter returns a wait with the most that agents add to it.
+// withJitter returns wait plus the largest random delay that agents add to a blocking query.
 func withJitter(wait time.Duration) time.Duration { return wait + wait/16 }
 
 // timeout returns how long the request and its retries may take.
@@ -144,18 +200,20 @@ func (r *request) targetRegion() string {
 	return r.region
 }
 
-// isStale reports whether a server may answer the request from its own state.
+// isStale reports whether the request is a stale read, which any server may answer from its own
+// state.
 func (r *request) isStale() bool {
 	return !r.isWrite && r.query.Has("stale") && r.query.Get("stale") != "false"
 }
 
-// needsLeader reports whether an agent passes the request on to the leader.
+// needsLeader reports whether the agent has to forward the request to the leader.
 func (r *request) needsLeader() bool { return !r.route.isLocal && !r.isStale() }
 
 // mayTakeLong reports whether a healthy agent may keep the request waiting.
 func (r *request) mayTakeLong() bool { return r.blocking > 0 || r.Wait > 0 || r.isStream }
 
-// lacksCredential reports whether the Client has a token, a password or a header that the request does not carry itself.
+// lacksCredential reports whether the Client has a token, a password or a custom header that the
+// request does not already carry.
 func (r *request) lacksCredential() bool {
 	for name := range r.config.Header {
 		if name != "User-Agent" && r.original.Header[name] == nil {
@@ -165,7 +223,8 @@ func (r *request) lacksCredential() bool {
 	return r.callerToken == "" && r.config.Token.current() != ""
 }
 
-// newHTTPRequest returns what is sent to r.agent. It is a copy, because a wrapper may change what it gets.
+// newHTTPRequest builds the http.Request for an attempt at r.agent. It returns a new copy each
+// time, because a wrapper may modify the request that it receives.
 func (r *request) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	body, err := r.body.open()
 	if err != nil {
@@ -197,7 +256,8 @@ func (r *request) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	}
 	if r.blocking > 0 && r.attempts > 1 {
 		query := httpReq.URL.Query()
-		left := max(r.blocking-time.Since(r.began), time.Millisecond) // With 0, an agent would wait for five minutes.
+		// Ask for at least a millisecond, because agents take a wait of 0 to mean five minutes.
+		left := max(r.blocking-time.Since(r.began), time.Millisecond)
 		query.Set("wait", fmt.Sprintf("%dms", left.Milliseconds()))
 		httpReq.URL.RawQuery = query.Encode()
 	}
@@ -212,16 +272,18 @@ func (r *request) newHTTPRequest(ctx context.Context) (*http.Request, error) {
 	return httpReq, nil
 }
 
-// SetPath sets the path of a URL to an escaped one.
+// SetPath sets the path of u. The argument is in escaped form, and that form is preserved.
 func SetPath(u *url.URL, path string) {
 	u.Path, _ = url.PathUnescape(path)
 	u.RawPath = ""
-	if u.EscapedPath() != path { // Package url sets it only then, too.
+	// Like package url, set RawPath only if it differs from the default encoding.
+	if u.EscapedPath() != path {
 		u.RawPath = path
 	}
 }
 
-// withDefault returns query with a value for name, unless it has one or the value is empty. It does not change query.
+// withDefault returns a copy of query in which name is set to value. If query already has that
+// name, or if value is empty, it returns query itself.
 func withDefault(query url.Values, name, value string) url.Values {
 	if value == "" || query.Has(name) {
 		return query
@@ -234,10 +296,12 @@ func withDefault(query url.Values, name, value string) url.Values {
 	return query
 }
 
-// address returns the address of the agent that was asked last, for people.
+// address returns the address of the last agent that was tried, in a form that is suitable for
+// messages.
 func (r *request) address() string { return r.config.display(r.agent) }
 
-// wrap adds the request to an error that does not have it.
+// wrap adds the request's method and URL to err and redacts its secrets, unless err already
+// identifies its request.
 func (r *request) wrap(err error) error {
 	switch err.(type) {
 	case *StatusError, *requestError, failoverErrors:
@@ -250,7 +314,7 @@ func (r *request) wrap(err error) error {
 	}
 }
 
-// statusError makes an error of a response whose meaning is known.
+// statusError returns a StatusError for a response that has already been classified.
 func (r *request) statusError(status int, text string, kinds ...error) *StatusError {
 	return &StatusError{
 		Method: r.method(), Address: r.address(), Path: r.redact(r.path), StatusCode: status, Message: r.redact(text), Kinds: kinds,
@@ -258,10 +322,11 @@ func (r *request) statusError(status int, text string, kinds ...error) *StatusEr
 	}
 }
 
-// maxMessage is how many bytes of an agent's message an error has.
+// maxMessage is the maximum number of bytes of an agent's message that an error includes.
 const maxMessage = 1 << 10
 
-// redact returns text from the network on one line, without the secrets of the request.
+// redact prepares text from the network for an error message. It removes the request's secrets,
+// puts the text on one line, and truncates it to maxMessage.
 func (r *request) redact(text string) string {
 	if text == "" {
 		return ""

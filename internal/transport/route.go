@@ -6,20 +6,31 @@ import (
 	"strings"
 )
 
-// class says what may be done with a request that has failed or has to wait.
+// A class says how a request may be treated when it fails or has to wait.
 type class struct {
-	isWrite    bool // it can change something, so its error says whether it may have taken effect
-	repeat     repetition
-	isUrgent   bool // it does not wait for the cluster
-	isForAgent bool // it is about the agent that gets it, so no other agent gets it once it may have arrived
-	isStream   bool // its response is passed on while it arrives
+	// isWrite is set if the request can change state, so that its error must say whether it may
+	// have taken effect.
+	isWrite bool
+
+	repeat repetition
+
+	// isUrgent is set if the request fails rather than waiting for the cluster to recover.
+	isUrgent bool
+
+	// isForAgent is set if the request concerns the agent that receives it. Once it may have
+	// reached one agent, it is not sent to any other.
+	isForAgent bool
+
+	// isStream is set if the response is passed to the caller as it arrives.
+	isStream bool
 }
 
-// repetition says when a request may be sent again although an agent may have acted on it.
+// A repetition says whether a request may be sent again after an agent may have acted on it.
 type repetition int
 
 const (
 	never repetition = iota
+	// afterPause allows another attempt once the server can no longer be holding the earlier one.
 	afterPause
 	always
 )
@@ -35,48 +46,86 @@ var (
 	agentUpdate     = class{isWrite: true, repeat: always, isForAgent: true}
 	urgentWrite     = class{isWrite: true, repeat: always, isUrgent: true}
 
-	// Nomad recognizes a dispatch by its idempotency token, but only once the earlier attempt has ended. Two at the same moment make two jobs, or since
-	// Nomad 1.11.2 name a job that does not exist.
+	// tokenWrite is the class of a dispatch with an idempotency token. Nomad recognizes a duplicate
+	// only after the earlier attempt has finished. Two concurrent attempts create two jobs or,
+	// since Nomad 1.11.2, one of them returns the ID of a job that does not exist.
 	tokenWrite = class{isWrite: true, repeat: afterPause}
 )
 
-// route is a row of the table of routes.
+// A route is a row of the routes table. It describes the requests that match its methods, path and
+// query.
 type route struct {
 	methods methods
-	path    string                // a * stands for at least one character, including slashes
-	when    func(url.Values) bool // nil for any query
+
+	// path may contain one *, which matches one or more characters, including slashes.
+	path string
+
+	// when restricts the route to certain queries. If it is nil, every query matches.
+	when func(url.Values) bool
+
 	class
 
-	// configuresAgent marks the requests that read or change a setting of the agent that gets them.
-	// role is the role that this agent needs, for the one endpoint whose refusal does not name it.
+	// configuresAgent is set for requests that read or change a setting of the agent that receives
+	// them. role is the role that this agent must have. It is needed only for the one endpoint
+	// whose error message does not name the role.
 	configuresAgent bool
 	role            string
 
-	isLocal      bool    // it needs no leader
-	isForOwnNode bool    // unless its body names a node, it is about that of the agent which gets it
-	agentsResend bool    // agents repeat it after a lost connection, and report only their last error
-	follows      bool    // the stream has no end, so it is ended when its agent is left
-	isEvents     bool    // the status 200 does not mean that the stream has begun
-	skipsQueue   bool    // it does not wait behind other requests for a connection
-	hasJob       bool    // its body is a job, which can name a namespace and a region
-	isAboutToken bool    // the token that it carries is never replaced
-	unhealthy    int     // the status with which it sends its document if something is unhealthy
-	omitsLeader  bool    // servers send X-Nomad-KnownLeader: false although there is a leader
-	neverSends   content // the empty responses that only a stopping agent sends
+	// isLocal is set if the request can be served without a leader.
+	isLocal bool
+
+	// isForOwnNode is set if the request concerns the receiving agent's own node, unless its body
+	// names another node.
+	isForOwnNode bool
+
+	// agentsResend is set if agents retry the request internally after a lost connection. They
+	// report only the last error, so an earlier try may have succeeded.
+	agentsResend bool
+
+	// follows is set for an endless stream. The monitor cancels such a stream when it switches to a
+	// better agent.
+	follows bool
+
+	// isEvents is set for the event stream, where status 200 does not prove that the stream works.
+	isEvents bool
+
+	// skipsQueue is set if the request must not wait behind other requests for a connection.
+	skipsQueue bool
+
+	// hasJob is set if the body contains a job, which can name a namespace and a region.
+	hasJob bool
+
+	// isAboutToken is set if the request may concern the token that it carries, which therefore
+	// must never be replaced with a newer one.
+	isAboutToken bool
+
+	// unhealthy is the error status with which the endpoint sends a regular health report when
+	// something is unhealthy.
+	unhealthy int
+
+	// omitsLeader is set if servers respond with "X-Nomad-KnownLeader: false" even when there is a
+	// leader.
+	omitsLeader bool
+
+	// neverSends lists the kinds of empty response that a server never sends for this route. They
+	// can only come from a client agent that is shutting down.
+	neverSends content
 }
 
 // methods is a set of HTTP methods.
 type methods int
 
 const (
-	get methods = 1 << iota // and HEAD
-	put                     // and POST, which Nomad treats alike
+	// get stands for GET and HEAD.
+	get methods = 1 << iota
+	// put stands for PUT and POST, which Nomad treats alike.
+	put
 	otherMethods
 
 	anyMethod = get | put | otherMethods
 )
 
-// These paths are also used by probes.
+// These paths are used by probes as well as by the routes table.
 const (
 	leaderPath    = "/v1/status/leader"
 	peersPath     = "/v1/status/peers"
@@ -86,12 +135,12 @@ const (
 	selfTokenPath = "/v1/acl/token/self"
 )
 
-// nodePrefix begins the paths of requests that a node handles.
+// nodePrefix is the path prefix of the requests that a client node handles.
 const nodePrefix = "/v1/client/"
 
-// routes says what each request is. The first row that matches counts.
+// routes classifies every request. The first matching row applies.
 var routes = []route{
-	// The agent.
+	// These routes concern the agent itself.
 	{methods: get, path: membersPath, class: read, isLocal: true, neverSends: onlyZeros},
 	{methods: get, path: healthPath, class: urgentRead, isLocal: true},
 	{methods: anyMethod, path: "/v1/agent/monitor", class: stream, isLocal: true, follows: true},
@@ -111,7 +160,8 @@ var routes = []route{
 	{methods: anyMethod, path: "/v1/agent/*", class: agentWrite, isLocal: true},
 	{methods: get, path: "/v1/metrics", class: read, isLocal: true},
 
-	// Nodes and their allocations. Without node_id, a request is about the agent's own node.
+	// These routes concern nodes and their allocations. A request without node_id refers to the
+	// agent's own node.
 	{methods: anyMethod, path: "/v1/client/fs/logs/*", when: is("follow", "true"), class: stream, isLocal: true, follows: true},
 	{methods: anyMethod, path: "/v1/client/fs/stream/*", when: not(is("follow", "false")), class: stream, isLocal: true, follows: true},
 	{methods: anyMethod, path: "/v1/client/fs/ls/*", class: read, isLocal: true},
@@ -129,7 +179,7 @@ var routes = []route{
 	{methods: get, path: nodePrefix + "*", class: read, isLocal: true},
 	{methods: anyMethod, path: nodePrefix + "*", class: write, isLocal: true, agentsResend: true},
 
-	// Jobs.
+	// These routes concern jobs.
 	{methods: put, path: "/v1/jobs", class: write, hasJob: true, neverSends: onlyZeros},
 	{methods: put, path: "/v1/jobs/parse", class: read, isLocal: true},
 	{methods: get | put, path: "/v1/jobs/statuses", class: read, omitsLeader: true},
@@ -149,7 +199,7 @@ var routes = []route{
 	{methods: get, path: "/v1/job/*/actions", class: read, omitsLeader: true},
 	{methods: put, path: "/v1/job/*", class: write, hasJob: true},
 
-	// The cluster.
+	// These routes concern the cluster as a whole.
 	{methods: get, path: leaderPath, class: urgentRead, neverSends: emptyText},
 	{methods: get, path: peersPath, class: read, neverSends: emptyList},
 	{methods: get, path: regionsPath, class: read, neverSends: null},
@@ -160,11 +210,12 @@ var routes = []route{
 	{methods: put, path: "/v1/search", class: read},
 	{methods: put, path: "/v1/search/fuzzy", class: read},
 
-	// Variables. Whoever delays the renewal of a lock lets its holder work on after the lock has gone to another program.
+	// These routes concern variables. Renewing a lock is urgent, because a delay would let the
+	// holder keep working after the lock has passed to another program.
 	{methods: put, path: "/v1/var/*", when: has("lock-renew"), class: urgentWrite, skipsQueue: true, neverSends: noBody | null},
 	{methods: put | otherMethods, path: "/v1/var/*", class: write, neverSends: noBody | null},
 
-	// Volumes and ACLs.
+	// These routes concern volumes and ACLs.
 	{methods: get, path: "/v1/volumes/external", class: read, omitsLeader: true},
 	{methods: get, path: "/v1/volumes/snapshot", class: read, omitsLeader: true},
 	{methods: anyMethod, path: "/v1/volumes/snapshot", class: write, omitsLeader: true},
@@ -172,15 +223,17 @@ var routes = []route{
 	{methods: get, path: "/v1/acl/*", class: read, isAboutToken: true},
 	{methods: anyMethod, path: "/v1/acl/*", class: write, isAboutToken: true},
 
-	// Everything else. What is not a part of the API, such as the web interface, is passed on as it arrives.
+	// Any other GET below /v1/ is a plain read. Responses from outside the API, such as the web
+	// interface, are passed on as they arrive.
 	{methods: get, path: "/v1/*", class: read},
 	{methods: get, path: "*", class: stream},
 }
 
-// otherWrite is the route of a request that matches no row.
+// otherWrite is the route of a request that matches no row. Such a request is treated as a write
+// that must not be repeated.
 var otherWrite = route{class: write}
 
-// routeOf returns the route of a request. Like an agent, it looks at the unescaped path.
+// routeOf returns the route that a request matches. Like an agent, it matches the unescaped path.
 func routeOf(method, path string, query url.Values) *route {
 	set := otherMethods
 	switch method {
@@ -211,7 +264,7 @@ func matches(pattern, path string) bool {
 	return len(path) >= len(pattern) && strings.HasPrefix(path, prefix) && strings.HasSuffix(path, suffix)
 }
 
-// isAgentEndpoint reports whether the route is one of those below /v1/agent/.
+// isAgentEndpoint reports whether the route's path begins with /v1/agent/.
 func (r *route) isAgentEndpoint() bool { return strings.HasPrefix(r.path, "/v1/agent/") }
 
 // namesNoNode reports whether a query lacks the parameter that names a node.

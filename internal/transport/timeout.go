@@ -7,25 +7,35 @@ import (
 	"time"
 )
 
-// Watchdog ends the context of a stream that does not begin in time, or on which nothing arrives while it is read.
+// A Watchdog cancels the context of a stream that does not start in time, or that stalls while it
+// is being read.
 type Watchdog struct {
-	ctx    context.Context // it ends with the program's, when a limit is reached, and with Stop
+	// ctx ends when the program's context ends, when a timeout expires, or when Stop is called.
+	ctx    context.Context
 	cancel context.CancelCauseFunc
-	limit  *time.Timer // nil without SetLimit
 
-	silence *time.Timer // nil if the stream may be silent
+	// limit is the timer that SetLimit starts. It is nil until then.
+	limit *time.Timer
+
+	// silence detects a read that has been blocked for stall. It is nil if the stream is allowed to
+	// stay silent indefinitely.
+	silence *time.Timer
 	stall   time.Duration
-	reading atomic.Int32 // 0 if nobody reads, 1 if somebody does, 2 if nothing has come for nearly as long as stall
+
+	// reading is 0 while no read is in progress, 1 during a read, and 2 once that read has been
+	// blocked for almost as long as stall.
+	reading atomic.Int32
 }
 
-// Start returns the context for the request of the stream. It ends with ErrStreamStalled if Await is not followed by Arrived within stall. With 0 it does not.
+// Start returns the context for the stream's request. The context is canceled with ErrStreamStalled
+// if a call to Await is not followed by Arrived within stall. A stall of 0 disables that check.
 func (w *Watchdog) Start(ctx context.Context, stall time.Duration) context.Context {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w.guard(ctx, cancel, stall)
 	return ctx
 }
 
-// guard is Start for a context that can already be cancelled.
+// guard is like Start, but uses an existing context and its cancel function.
 func (w *Watchdog) guard(ctx context.Context, cancel context.CancelCauseFunc, stall time.Duration) {
 	w.ctx = ctx
 	w.cancel = cancel
@@ -34,7 +44,9 @@ func (w *Watchdog) guard(ctx context.Context, cancel context.CancelCauseFunc, st
 	}
 	w.stall = stall
 	w.silence = time.AfterFunc(time.Hour, func() {
-		if w.reading.CompareAndSwap(1, 2) { // if the program was suspended, what has arrived is read first
+		// Allow one more second before giving up. If the program was suspended, data may have
+		// arrived that it has not been able to read yet.
+		if w.reading.CompareAndSwap(1, 2) {
 			w.silence.Reset(time.Second)
 		} else if w.reading.Load() == 2 {
 			w.cancel(&cause{ErrStreamStalled, stall})
@@ -43,7 +55,7 @@ func (w *Watchdog) guard(ctx context.Context, cancel context.CancelCauseFunc, st
 	w.silence.Stop()
 }
 
-// Await notes that somebody reads, until Arrived is called.
+// Await marks the start of a read. The stall timer runs until Arrived is called.
 func (w *Watchdog) Await() {
 	w.reading.Store(1)
 	if w.silence != nil {
@@ -51,7 +63,7 @@ func (w *Watchdog) Await() {
 	}
 }
 
-// Arrived notes that a read has ended.
+// Arrived marks the end of a read, and stops the stall timer.
 func (w *Watchdog) Arrived() {
 	w.reading.Store(0)
 	if w.silence != nil {
@@ -59,35 +71,41 @@ func (w *Watchdog) Arrived() {
 	}
 }
 
-// SetLimit ends the stream after some time, unless ClearLimit is called.
+// SetLimit cancels the stream after limit, unless ClearLimit is called first.
 func (w *Watchdog) SetLimit(limit time.Duration) {
 	w.limit = time.AfterFunc(limit, func() { w.cancel(&cause{context.DeadlineExceeded, limit}) })
 }
 
-// ClearLimit undoes SetLimit.
+// ClearLimit stops the timer that SetLimit started, if any.
 func (w *Watchdog) ClearLimit() {
 	if w.limit != nil {
 		w.limit.Stop()
 	}
 }
 
-// Err returns why the stream has ended, or nil if it has not.
+// Err returns the reason why the stream was canceled, or nil if it has not been canceled.
 func (w *Watchdog) Err() error { return Cause(w.ctx) }
 
-// closed is why a stream has ended that was closed.
+// causeClosed is the cause with which the context of a closed stream or a finished attempt is
+// canceled.
 var causeClosed = &cause{err: ErrClosed}
 
-// Stop ends the stream with ErrClosed. It can be called from another goroutine, and again.
+// Stop cancels the stream with ErrClosed. It is safe to call more than once, and from any
+// goroutine.
 func (w *Watchdog) Stop() {
 	w.cancel(causeClosed)
 	w.Arrived()
 	w.ClearLimit()
 }
 
-// cause is why this library, and not the program, has ended the context of a request.
+// A cause is the reason why this library, as opposed to the program, canceled a request's context.
 type cause struct {
-	err   error         // context.DeadlineExceeded, ErrStreamStalled, ErrClosed, errLeft or errNewLeader
-	limit time.Duration // that was reached, if any
+	// err is context.DeadlineExceeded, ErrStreamStalled, ErrClosed, errAgentSwitched or
+	// errNewLeader.
+	err error
+
+	// limit is the timeout that expired, if any.
+	limit time.Duration
 }
 
 func (c *cause) Error() string {
@@ -102,17 +120,21 @@ func (c *cause) Error() string {
 
 func (c *cause) Unwrap() error { return c.err }
 
-// Is reports that a timeout of this library is a temporary failure, because the agent may hang. The deadline of the program's context is none.
+// Is makes this library's own timeouts, and cancellations by the monitor, match ErrUnavailable,
+// because the agent or the leader may be hung. The deadline of the program's context is not a
+// cause, and so does not match.
 func (c *cause) Is(target error) bool {
 	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errAgentSwitched || c.err == errNewLeader)
 }
 
-// WithTimeout returns a context that ends after a limit of this library, with a cause that is an ErrUnavailable.
+// WithTimeout is like context.WithTimeout, but for this library's own timeouts. When the timeout
+// expires, the context's cause matches ErrUnavailable.
 func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, limit, &cause{context.DeadlineExceeded, limit})
 }
 
-// Cause returns why a context has ended, or nil if it has not.
+// Cause returns the reason why ctx has ended, or nil if it has not. If the program supplied a
+// cause, the result wraps both that cause and ctx.Err().
 func Cause(ctx context.Context) error {
 	err := ctx.Err()
 	why := context.Cause(ctx)
@@ -122,7 +144,7 @@ func Cause(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, why)
 }
 
-// sleep waits for some time, or until the context ends.
+// sleep waits for the given duration, or until ctx ends.
 func sleep(ctx context.Context, duration time.Duration) {
 	select {
 	case <-time.After(duration):

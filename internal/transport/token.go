@@ -10,17 +10,24 @@ import (
 	"time"
 )
 
-// Token is the ACL token of a Client: a fixed one, or the content of a file.
+// A Token is the source of a Client's ACL token, which is either a fixed string or a file.
 type Token struct {
-	Fixed  string
-	File   TokenFile     // in place of Fixed
-	Former *FormerTokens // nil without a File
+	Fixed string
+
+	// If File is not nil, it is used instead of Fixed.
+	File TokenFile
+
+	// Former records the tokens that File has contained. It is nil if File is nil.
+	Former *FormerTokens
 }
 
-// TokenFile is a file in which a token is renewed.
+// A TokenFile is a file that contains a token which may be replaced at any time.
 type TokenFile interface {
-	Recent() string // what it held within the last second
-	Reload() string // what it holds now
+	// Recent returns the token as it was at most a second ago.
+	Recent() string
+
+	// Reload reads the file again and returns the current token.
+	Reload() string
 }
 
 func (t *Token) current() string {
@@ -30,32 +37,43 @@ func (t *Token) current() string {
 	return t.Fixed
 }
 
-// hasChanged reports whether the file has another token than the one that was refused.
+// hasChanged reports whether the token file now contains a token other than the one that was
+// refused.
 func (t *Token) hasChanged(refused string) bool { return t.File != nil && t.File.Reload() != refused }
 
-// hasReplaced reports whether the file has had a token before, and has another one now.
+// hasReplaced reports whether the token file once contained the given token, and now contains a
+// different one.
 func (t *Token) hasReplaced(token string) bool {
 	isFormer, _ := t.Former.find(token)
 	return isFormer && t.hasChanged(token)
 }
 
-// FormerTokens are the tokens that a Client has had before the current one of its token file. They decide which token a request through HTTPClient is sent with.
+// FormerTokens records the tokens that a Client has read from its token file. It determines which
+// token is sent with the request of an external client.
 //
-// Nomad's official client reads its token once, such as from NOMAD_TOKEN, and sends it as long as the program runs. The Client follows a file, in which
-// Nomad renews the token. So a request can carry a token that is no longer valid, although the Client has a new one. The rule is:
+// Nomad's official client reads its token once, for example from NOMAD_TOKEN, and sends it for as
+// long as the program runs. The Client instead follows a file in which Nomad renews the token. A
+// request can therefore carry an outdated token although the Client has a valid one. These rules
+// apply:
 //
-//   - The token that a request carries is sent as it is.
-//   - If an agent refuses it, the Client has had it before, and it has expired or was deleted, the request is sent again with the current one. From then on,
-//     all requests that carry it are sent with the current one at once.
-//   - A refusal alone is no reason. The token can have too few rights, and the request must not get more. Or the server has just started, and does not know
-//     any token yet.
-//   - A request to /v1/acl/ is about the token that it carries, which is never replaced.
+//   - A request's token is normally sent unchanged.
+//   - If an agent rejects a token that the Client once had, and the token has expired or was
+//     deleted, the request is sent again with the current token. Later requests with the outdated
+//     token get the current one from the start.
+//   - A rejection alone is not enough. The token may lack a permission, and the request must not
+//     gain more rights. Or the server may have just started, and not know any tokens yet.
+//   - The token of a request to /v1/acl/ is never replaced, because the request may be about that
+//     token.
 type FormerTokens struct {
-	mu      sync.Mutex
-	invalid map[[sha256.Size]byte]bool // of each token, by its hash, whether it is known to be invalid
+	mu sync.Mutex
+
+	// invalid has an entry for the hash of each token. The value is true if the token is known to
+	// be invalid.
+	invalid map[[sha256.Size]byte]bool
 }
 
-// Add adds a token that the Client has now. If it had the token before, it is valid again.
+// Add records the Client's current token. If the token was marked as invalid, it counts as valid
+// again.
 func (f *FormerTokens) Add(token string) { f.set(token, false) }
 
 func (f *FormerTokens) set(token string, isInvalid bool) {
@@ -67,7 +85,8 @@ func (f *FormerTokens) set(token string, isInvalid bool) {
 	f.invalid[sha256.Sum256([]byte(token))] = isInvalid
 }
 
-// find reports whether the Client has had a token, and whether that is known to be invalid. Without a token file there are none.
+// find reports whether the Client has ever had the given token, and whether the token is known to
+// be invalid. f is nil for a Client without a token file, and both results are then false.
 func (f *FormerTokens) find(token string) (isFormer, isInvalid bool) {
 	if f == nil || token == "" {
 		return false, false
@@ -78,7 +97,8 @@ func (f *FormerTokens) find(token string) (isFormer, isInvalid bool) {
 	return isFormer, isInvalid
 }
 
-// chooseToken sets the token of the next attempt. Another host gets none of the Client's.
+// chooseToken sets the token for the next attempt. The Client's token is never sent to a host that
+// is not one of its agents.
 func (r *request) chooseToken() {
 	if r.agent == nil {
 		return
@@ -90,15 +110,18 @@ func (r *request) chooseToken() {
 	}
 }
 
-// hasOutdatedToken finds out whether the token that a request carries was refused because it is no longer valid, and the Client has a new one. It remembers
-// that, so that chooseToken replaces it.
+// hasOutdatedToken reports whether the caller's token was rejected because it is no longer valid,
+// while the Client has a newer one. It may send probes to find out. An outdated token is recorded,
+// so that chooseToken replaces it from then on.
 func (r *request) hasOutdatedToken(ctx context.Context, conns *connections) bool {
 	token := &r.config.Token
 	if r.renewedToken != "" || r.route.isAboutToken || !token.hasReplaced(r.callerToken) {
 		return false
 	}
 	isValid := func(secret string) bool {
-		var self struct{ ExpirationTime time.Time } // Before Nomad 1.10.1, agents describe an expired token like any other.
+		// Check the expiration time, because before Nomad 1.10.1 this endpoint also succeeds for an
+		// expired token.
+		var self struct{ ExpirationTime time.Time }
 		err := r.newTokenProbe(selfTokenPath, secret).fetch(ctx, conns, &self)
 		return err == nil && !hasExpired(self.ExpirationTime)
 	}
@@ -113,12 +136,14 @@ func (r *request) hasOutdatedToken(ctx context.Context, conns *connections) bool
 	return isOutdated
 }
 
-// hasExpired reports whether the time of a refused token is over, by a clock that may differ from the agent's.
+// hasExpired reports whether a rejected token's expiration time has passed. It allows for an agent
+// whose clock is up to a minute ahead. The zero time means that the token never expires.
 func hasExpired(expires time.Time) bool {
 	return !expires.IsZero() && time.Until(expires) < time.Minute
 }
 
-// expiry returns when a workload identity expires. A token that is none, or one that does not expire, has no such time.
+// expiry reports whether token is a workload identity, and if so, when it expires. The time is zero
+// for other tokens, and for an identity that never expires.
 func expiry(token string) (at time.Time, isIdentity bool) {
 	parts := strings.Split(token, ".")
 	if len(parts) != 3 {

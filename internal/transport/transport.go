@@ -1,17 +1,33 @@
-// Package transport is the http.RoundTripper of a nomad.Client. It retries requests, fails over to other agents, and sends a write at most once. Typed
-// methods, Client.Do and Nomad's official client all take the same way through it.
+// Package transport implements the http.RoundTripper of a nomad.Client. It retries requests, fails
+// over to other agents, and never repeats a write that may have been applied, unless the write is
+// idempotent. The typed methods, Client.Do and Nomad's official client all send their requests
+// through it. README.md describes the design.
 //
 // Each decision is made in one place:
 //
-//	what a request is                        route.go     one table of methods and paths
-//	whether it is sent again, and when       retry.go     the one retry loop, with wait.go and budget.go
-//	which agent gets it                      monitor.go   the one monitor, which alone probes the health of agents and leaders
-//	what a response means                    classify.go  with stopping.go for the empty responses of an agent that is being stopped
-//	whether a write may have taken effect    outcome.go   with refusal.go for the mistakes that Nomad refuses with the status 500
+//   - route.go says what kind of request it is, in one table of methods and paths.
+//   - retry.go decides whether and when it is sent again, together with wait.go and budget.go.
+//   - monitor.go chooses the agent, and tracks the health of agents and leaders.
+//   - attempt.go sends the request once, through the program's wrappers and package agentconn.
+//   - classify.go says what a response means. stopping.go detects the empty responses of an agent
+//     that is shutting down.
+//   - outcome.go decides whether a write may have taken effect. refusal.go lists the messages with
+//     which Nomad refuses a request.
 //
-// attempt.go sends a request once, through the program's wrappers and the connection pool of package agentconn.
+// Below the retry loop, a request is sent again only if the agent has not acted on it. Package
+// agentconn may move it to another connection, and http.Client may follow a redirect.
 //
-// Below the retry loop, a request is sent again only if the agent has not acted on it: by agentconn on another connection, and by http.Client after a redirect.
+// The comments in this package use these terms:
+//
+//   - The "agent in use" is the agent to which requests go first. It changes at a failover.
+//   - A "probe" is a request that the Transport sends by itself to learn the state of the cluster.
+//   - An "outage" is a period in which probes cannot reach a region's leader, or any of its
+//     servers.
+//   - A "pinned" request may go to one particular agent only, and does not fail over.
+//   - "Nomad's mark" is the header "Vary: Accept-Encoding", which agents add to their responses. It
+//     distinguishes them from the responses that a proxy generates.
+//   - An "external client" is a client that sends its requests through Client.HTTPClient, such as
+//     Nomad's official client.
 package transport
 
 import (
@@ -31,7 +47,7 @@ type Transport struct {
 	monitor *monitor
 }
 
-// New returns a Transport. It connects to nothing.
+// New returns a Transport for the given configuration. It does not open any connections.
 func New(config *Config, connConfig ConnConfig) (*Transport, error) {
 	conns, err := newConnections(connConfig, config.Socket)
 	if err != nil {
@@ -41,7 +57,8 @@ func New(config *Config, connConfig ConnConfig) (*Transport, error) {
 	return &Transport{config: config, conns: conns, budgets: budgets, monitor: newMonitor(config, conns)}, nil
 }
 
-// With returns a Transport with another Config. It shares the connections and retry budgets of t and, if it has the same addresses, the monitor.
+// With returns a Transport that uses config, and shares the connections and retry budgets of t. It
+// also shares the monitor if the addresses and the discovery setting are the same.
 func (t *Transport) With(config *Config) *Transport {
 	other := *t
 	other.config = config
@@ -51,9 +68,11 @@ func (t *Transport) With(config *Config) *Transport {
 	return &other
 }
 
-// RoundTrip sends a request, again if need be. A response that reports a failure is returned like any other.
+// RoundTrip sends a request, with retries and failover where they are safe. A response with an
+// error status is generally returned as a response, and not as an error.
 func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
-	// The program's wrappers get the context too, and can send requests of their own with it. The Call is not for those.
+	// The program's wrappers also receive this context, and may use it for requests of their own. A
+	// Call therefore applies only to the first request that carries it.
 	if call, ok := httpReq.Context().Value(callKey{}).(*Call); ok && call.transport == nil {
 		return t.roundTripCall(httpReq, call)
 	}
@@ -65,7 +84,9 @@ func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
 		t.conns.warnings.warnOfUnknownAddress(req)
 		last = t.sendElsewhere(httpReq.Context(), req)
 	} else {
-		if address > 0 { // The first address stands for the agent in use.
+		// A URL with the first address means the agent in use. Any other address selects that
+		// particular agent.
+		if address > 0 {
 			req.pinned = t.monitor.region.given[address]
 		}
 		last = t.send(httpReq.Context(), req)
@@ -73,11 +94,13 @@ func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
 	return req.forExternalClient(last)
 }
 
-// errAskServer ends a request to a node that lacks a credential of the Client, which is only for the Client's agents. Nomad's official client then sends the
-// request to a server, as after any error of the network.
+// errAskServer is returned for a direct request to a node that would need the Client's credentials,
+// which are sent only to the Client's own agents. Nomad's official client treats it like any
+// network error, and repeats the request through its agent.
 var errAskServer = errors.New("nomad: the Client's token, password and headers are not sent to other hosts: ask the Client's agent")
 
-// sendElsewhere sends a request once, to another host than the agents, such as a node that has the log of an allocation.
+// sendElsewhere sends a request to a host that is not one of the Client's agents, such as the node
+// that holds an allocation's log. The request is not retried.
 func (t *Transport) sendElsewhere(ctx context.Context, req *request) result {
 	if t.conns.lifetime.Err() != nil {
 		return result{err: ErrClosed}
@@ -94,18 +117,21 @@ func (t *Transport) sendElsewhere(ctx context.Context, req *request) result {
 	return last
 }
 
-// Client returns an http.Client for another client, such as the official one.
+// Client returns an http.Client that sends its requests through t. It is meant for external
+// clients, such as Nomad's official client.
 func (t *Transport) Client() *http.Client {
 	client := t.conns.client
 	client.Transport = t
 	return &client
 }
 
-// AddressInUse returns the address of the agent in use, for people.
+// AddressInUse returns the address of the agent in use, in a form that is suitable for messages.
 func (t *Transport) AddressInUse() string { return t.config.display(t.monitor.inUse.Load()) }
 
-// CloseIdleConnections is what http.Client.CloseIdleConnections calls.
+// CloseIdleConnections closes the connections that are not carrying a request. It is called by
+// http.Client.CloseIdleConnections.
 func (t *Transport) CloseIdleConnections() { t.conns.CloseIdleConnections() }
 
-// Close closes idle connections and makes new requests fail with ErrClosed, also those of the Transports that share the connections.
+// Close closes the idle connections and makes new requests fail with ErrClosed. It also affects
+// every Transport that shares its connections with t.
 func (t *Transport) Close() { t.conns.Close() }

@@ -7,14 +7,19 @@ import (
 	"sync/atomic"
 )
 
-// requestBody is the body of a request. The zero value stands for none.
+// A requestBody is the body of a request. At most one of upload and get is set, and the zero value
+// means that there is no body.
 type requestBody struct {
-	upload *upload                       // if it can be read only once
-	get    func() (io.ReadCloser, error) // if it can be sent again
+	// upload is set for a body that can be read only once.
+	upload *upload
+
+	// get is set for a body that can be sent repeatedly. Each call returns a new reader.
+	get func() (io.ReadCloser, error)
+
 	length int64
 }
 
-// requestBodyOf takes over the body of a request.
+// requestBodyOf returns the body of req, and takes over the responsibility for closing it.
 func requestBodyOf(req *http.Request) requestBody {
 	switch {
 	case req.Body == nil:
@@ -24,11 +29,12 @@ func requestBodyOf(req *http.Request) requestBody {
 	case req.GetBody == nil:
 		return requestBody{upload: &upload{body: req.Body}, length: req.ContentLength}
 	}
-	req.Body.Close() // Each attempt has its own.
+	// Each attempt gets a new reader from GetBody, so this one is not needed.
+	req.Body.Close()
 	return requestBody{get: req.GetBody, length: req.ContentLength}
 }
 
-// bodyOf returns a body that can be sent again.
+// bodyOf returns a body with the given content that can be sent any number of times.
 func bodyOf(text []byte) requestBody {
 	get := func() (io.ReadCloser, error) {
 		if len(text) == 0 {
@@ -50,17 +56,19 @@ func (b requestBody) open() (io.ReadCloser, error) {
 	return nil, nil
 }
 
-// isSpent reports whether the body cannot be sent again, because a part of it is gone.
+// isSpent reports whether the body cannot be sent again, because it can be read only once and
+// reading has begun.
 func (b requestBody) isSpent() bool { return b.upload != nil && b.upload.began.Load() }
 
-// close closes a body that no attempt has read.
+// close closes a read-once body if no attempt has started to read it. Otherwise net/http closes it.
 func (b requestBody) close() {
 	if b.upload != nil && !b.upload.began.Swap(true) {
 		b.upload.Close()
 	}
 }
 
-// upload is a body that can be read once. Until that has begun, the request can be sent again.
+// An upload is a body that can be read only once. Its request can be retried as long as reading has
+// not begun.
 type upload struct {
 	body  io.ReadCloser
 	began atomic.Bool
@@ -71,7 +79,8 @@ func (u *upload) Read(p []byte) (int, error) {
 	return u.body.Read(p)
 }
 
-// Close is called by net/http at the end of each attempt.
+// Close closes the underlying body only if reading has begun. net/http calls Close after every
+// attempt, and an unread body must stay open for the next one.
 func (u *upload) Close() error {
 	if u.began.Load() {
 		return u.body.Close()
