@@ -15,21 +15,31 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// attempt is one try of a request at one agent, until its response has been read. The monitor can end it.
+// An attempt is a single try of a request at one agent. It lasts until the response has been read,
+// unless the monitor cancels it first.
 type attempt struct {
 	request *request
-	agent   *agent // nil for another host
-	began   time.Time
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	ticket  agentconn.Ticket
-	monitor *monitor // nil unless the monitor watches it
 
-	hasResponse atomic.Bool // the headers have arrived
-	isOpen      bool        // its stream has begun; guarded by monitor.mu
+	// agent is nil if the request goes to a host that is not one of the Client's agents.
+	agent *agent
+
+	began  time.Time
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	ticket agentconn.Ticket
+
+	// monitor is nil unless the monitor is watching this attempt.
+	monitor *monitor
+
+	// hasResponse is set once the response headers have arrived.
+	hasResponse atomic.Bool
+
+	// isOpen is set once the response has started to stream. It is guarded by monitor.mu.
+	isOpen bool
 }
 
-// newAttempt begins an attempt. Each needs a context of its own: after a lost connection, net/http leaves something in the one that it was given.
+// newAttempt begins an attempt. Every attempt gets its own context, because net/http leaves state
+// behind in a request's context when the connection is lost.
 func newAttempt(ctx context.Context, req *request, to *agent) *attempt {
 	req.agent = to
 	req.attempts++
@@ -38,24 +48,27 @@ func newAttempt(ctx context.Context, req *request, to *agent) *attempt {
 	attempt.ticket.ServerName = req.config.ServerName
 	attempt.ticket.FailsFast = req.isUrgent
 	attempt.ticket.SkipsQueue = req.route.skipsQueue
-	attempt.ticket.HasAlternative = req.isProbe // A probe does not wait for an agent that is full.
+	// A probe should give up quickly on an agent that is at its connection limit.
+	attempt.ticket.HasAlternative = req.isProbe
 	attempt.ctx, attempt.cancel = context.WithCancelCause(agentconn.WithTicket(ctx, &attempt.ticket))
 	return attempt
 }
 
-// end releases the attempt. It can be called again.
+// end releases the attempt's resources. It is safe to call more than once.
 func (a *attempt) end() {
 	a.monitor.forget(a)
 	a.cancel(causeClosed)
 }
 
-// attempt sends a request once, reads its response unless that is a stream, and finds out what it means.
+// attempt sends a request once and classifies the result. It reads the whole response, unless the
+// response is a stream.
 func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result {
 	attempt := newAttempt(ctx, req, to)
 	req.wasNomadConfirmed = t.monitor.isNomadConfirmed(req.config)
 	t.monitor.watch(attempt)
-	// The methods of package nomad have the timeout in their context. A request about one agent needs
-	// it too, because the monitor does not end it when that agent hangs.
+	// The methods of package nomad put the timeout into their context, but external clients do not.
+	// Apply it here to blocking queries, and to requests that configure one agent, which the
+	// monitor does not cancel when that agent hangs.
 	if !req.isFromLibrary && (req.blocking > 0 || req.isAboutOneAgent && req.route.configuresAgent) {
 		left := req.timeout() - time.Since(req.began)
 		defer time.AfterFunc(left, func() { attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()}) }).Stop()
@@ -67,7 +80,8 @@ func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result
 	}
 	if res == nil || isBuffered(res) {
 		attempt.end()
-	} else if err != nil { // The rest of a long message can still be read.
+	} else if err != nil {
+		// The attempt stays open so that the caller can read the rest of a long error message.
 		attempt.monitor.forget(attempt)
 	}
 	req.acceptsNotFound = false
@@ -78,7 +92,8 @@ func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result
 	return result{to, res, err, time.Since(attempt.began)}
 }
 
-// exchange sends the request and reads the response. If there is both a response and an error, the response reports that failure.
+// exchange sends the request and reads the response. If it returns both a response and an error,
+// the error describes the failure that the response reports.
 func (a *attempt) exchange(conns *connections) (*http.Response, error) {
 	req := a.request
 	httpReq, err := req.newHTTPRequest(a.ctx)
@@ -110,7 +125,9 @@ func (a *attempt) exchange(conns *connections) (*http.Response, error) {
 	return res, err
 }
 
-// examine looks at what a response does not say by itself, and lets a stream begin.
+// examine performs the checks that need more than the response itself. It detects an agent that is
+// shutting down, finds out whether a missing region or server exists, and waits for a stream to
+// begin.
 func (t *Transport) examine(attempt *attempt, res *http.Response, failed error) (*http.Response, error) {
 	req := attempt.request
 	if t.isFromStoppingAgent(attempt, res) {
@@ -143,8 +160,9 @@ func (t *Transport) examine(attempt *attempt, res *http.Response, failed error) 
 
 // beginEvents waits for the first byte of an event stream.
 //
-// Since Nomad 1.11.2, a stream that fails begins with the status 200 too. Then it ends without a byte after up to 20 s, or stays silent if a client agent
-// passes it on. A stream that works has something to read at once.
+// Since Nomad 1.11.2, a stream that fails also begins with status 200. It then ends without any
+// data after up to 20 s, or stays silent if a client agent is forwarding it. A working stream has
+// data to read immediately.
 func (t *Transport) beginEvents(attempt *attempt, res *http.Response) error {
 	const longest = 30 * time.Second
 	events := bufio.NewReader(res.Body)
@@ -173,7 +191,7 @@ func (t *Transport) beginEvents(attempt *attempt, res *http.Response) error {
 	return fmt.Errorf("%w: the event stream did not begin: the token may not read these topics, or the server has just started", kind)
 }
 
-// log logs an attempt.
+// log records the result of the attempt at debug level.
 func (a *attempt) log(res *http.Response, err error) {
 	req := a.request
 	logger := a.request.config.Logger

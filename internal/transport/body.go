@@ -9,21 +9,22 @@ import (
 	"time"
 )
 
-// readCloser is read from one place and closed at another.
+// A readCloser combines a Reader with the Closer of the body that it reads from.
 type readCloser struct {
 	io.Reader
 	io.Closer
 }
 
-// closeBody closes the body of a response, if there is one.
+// closeBody closes the body of res. It does nothing if res is nil.
 func closeBody(res *http.Response) {
 	if res != nil {
 		res.Body.Close()
 	}
 }
 
-// buffer reads the body of a response into memory, and returns what it has read. If the body is longer than limit or fails, the rest stays where it is. In
-// any case the body can be read from its beginning afterwards.
+// buffer reads the body of a response into memory, and returns the bytes that it has read. It stops
+// early if the body exceeds limit or a read fails. In every case it replaces res.Body with a body
+// that starts at the first byte again.
 func buffer(res *http.Response, limit int64) ([]byte, error) {
 	start, err := readUpTo(res.Body, limit+1)
 	if err != nil || int64(start.Len()) > limit {
@@ -38,8 +39,8 @@ func buffer(res *http.Response, limit int64) ([]byte, error) {
 // buffers holds the buffers of small responses for reuse.
 var buffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// readUpTo reads up to limit bytes. A small body goes into one of buffers. A large one gets memory
-// of just its size, because a buffer doubles as it grows.
+// readUpTo reads at most limit bytes. A small body is read into a pooled buffer. A large body gets
+// an allocation of the right size instead, because a bytes.Buffer doubles as it grows.
 func readUpTo(body io.Reader, limit int64) (*bytes.Buffer, error) {
 	const small = SmallResponse / 4
 	start := buffers.Get().(*bytes.Buffer)
@@ -53,16 +54,17 @@ func readUpTo(body io.Reader, limit int64) (*bytes.Buffer, error) {
 	return bytes.NewBuffer(text), err
 }
 
-// isBuffered reports whether the whole body of a response is in memory. It needs no connection and no context any more.
+// isBuffered reports whether the whole body of a response is in memory. Such a response no longer
+// depends on its connection or its context.
 func isBuffered(res *http.Response) bool {
 	_, ok := res.Body.(*bufferedBody)
 	return ok
 }
 
-// bufferedBody is a body that has been read into memory.
+// A bufferedBody is a response body that has been read into memory. Its buffer is nil after Close.
 type bufferedBody struct {
 	mu     sync.Mutex
-	buffer *bytes.Buffer // nil after Close
+	buffer *bytes.Buffer
 }
 
 func (b *bufferedBody) Read(p []byte) (int, error) {
@@ -74,7 +76,7 @@ func (b *bufferedBody) Read(p []byte) (int, error) {
 	return b.buffer.Read(p)
 }
 
-// Close gives the buffer back, unless it is so large that it should not be kept.
+// Close returns the buffer to the pool, unless it is too large to be worth keeping.
 func (b *bufferedBody) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -85,17 +87,24 @@ func (b *bufferedBody) Close() error {
 	return nil
 }
 
-// errStillOpen is what a patientBody returns, once, when it has not ended in time.
+// errStillOpen is returned by an interruptibleBody, once, if the body has not ended in time.
 var errStillOpen = errors.New("the response has not ended yet")
 
-// A patientBody interrupts its reader with errStillOpen after some time. Reading can go on after
-// that, and nothing is lost.
+// An interruptibleBody makes one Read return errStillOpen when a timeout expires. The caller can
+// continue to read afterwards without losing any data.
 type interruptibleBody struct {
 	io.ReadCloser
-	timeout <-chan time.Time // nil once the time is over
-	pending chan chunk       // receives the result of the Read in progress; nil if there is none
-	unread  chunk
-	scratch []byte // what each of those Reads reads into
+
+	// timeout is set to nil after it has fired.
+	timeout <-chan time.Time
+
+	// pending receives the result of the background Read. It is nil if no Read is in progress.
+	pending chan chunk
+
+	unread chunk
+
+	// scratch is the buffer that background Reads fill.
+	scratch []byte
 }
 
 // A chunk is the result of one Read.
@@ -132,8 +141,8 @@ func (b *interruptibleBody) Read(p []byte) (int, error) {
 	return n, b.unread.err
 }
 
-// nextScratch returns the buffer for the next Read. It starts small, because most responses are, and
-// doubles with each Read.
+// nextScratch returns the buffer for the next background Read. The buffer starts small, because
+// most responses are small, and doubles with each Read up to 32 KiB.
 func (b *interruptibleBody) nextScratch() []byte {
 	if len(b.scratch) < 32<<10 {
 		b.scratch = make([]byte, max(256, 2*len(b.scratch)))
@@ -141,7 +150,8 @@ func (b *interruptibleBody) nextScratch() []byte {
 	return b.scratch
 }
 
-// readChunk reads into data in the background. The Read ends with the context of its request.
+// readChunk starts a Read into data in the background, and returns a channel for its result. The
+// Read returns at the latest when the request's context ends.
 func readChunk(body io.Reader, data []byte) chan chunk {
 	result := make(chan chunk, 1)
 	go func() {
@@ -151,10 +161,12 @@ func readChunk(body io.Reader, data []byte) chan chunk {
 	return result
 }
 
-// eventLimit is how long an event stream may be silent while it is read. Agents send something every 30 s.
+// eventLimit is how long a Read of an event stream may wait before the stream counts as stalled.
+// Agents send a heartbeat at least every 30 s.
 const eventLimit = 75 * time.Second
 
-// streamBody is a body that is passed on while it arrives. Its attempt ends when it is closed.
+// A streamBody is a response body that is passed to the caller as it arrives. Closing it ends the
+// attempt.
 type streamBody struct {
 	body     io.ReadCloser
 	attempt  *attempt
@@ -171,7 +183,7 @@ func newStreamBody(attempt *attempt, body io.ReadCloser) *streamBody {
 	return stream
 }
 
-// Read reads what has arrived. If this library has ended the stream, the error says why.
+// Read reads from the stream. If this library has canceled the stream, the error gives the reason.
 func (s *streamBody) Read(p []byte) (int, error) {
 	s.watchdog.Await()
 	defer s.watchdog.Arrived()
@@ -187,7 +199,8 @@ func (s *streamBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the stream. From Go 1.27 on, closing a body waits for a Read in progress, so the context ends first.
+// Close ends the stream. It cancels the context first, because from Go 1.27 on, closing a body
+// waits for a Read that is in progress.
 func (s *streamBody) Close() error {
 	s.attempt.end()
 	s.watchdog.Stop()

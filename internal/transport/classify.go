@@ -11,29 +11,35 @@ import (
 )
 
 var (
-	// forwardedStatus is the message of a server that forwarded the request. It has the status of the other agent.
+	// forwardedStatus matches the error of a server that forwarded the request to another agent. It
+	// captures that agent's status and message.
 	forwardedStatus = regexp.MustCompile(`^(?:rpc error: )*RPC Error:: (\d{3}),(.*)`)
 
-	// The messages of agents, in lower case. They have several statuses, and differ between versions.
+	// These patterns match the lowercased messages for an invalid token and for an unknown server
+	// or node. The status and the wording vary with the endpoint and the version of Nomad.
 	invalidToken  = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token`)
 	unknownTarget = regexp.MustCompile(`^(rpc error: )*unknown (nomad server |node "|node$)`)
 
-	// lostConnection has what an agent says when its connection to another agent is lost. The cause is at the end: what stands before
-	// it, such as "rpc error: failed to", also begins the messages of requests that always fail.
+	// lostConnection matches the messages of an agent that has lost its connection to another
+	// agent. It mostly looks for the cause at the end of the message, because prefixes such as "rpc
+	// error: failed to" also occur in permanent errors. Windows localizes the cause, so there it
+	// matches the name of the system call instead.
 	lostConnection = regexp.MustCompile(`failed to (get conn|start stream): |rpc error: (.*: )?(unexpected )?eof$|` +
 		`: (connection (refused|reset|reset by peer|write timeout)|broken pipe|i/o timeout|i/o deadline reached|keepalive timeout|no route to host|` +
 		`connection timed out|operation timed out|network is (unreachable|down)|host is down|software caused connection abort|` +
-		`use of closed network connection|(wsasend|wsarecv|connectex): [^:]*|` + // Windows translates what follows these names.
+		`use of closed network connection|(wsasend|wsarecv|connectex): [^:]*|` +
 		`session shutdown|stream closed|stream reset|streams exhausted|remote end is not accepting connections)$`)
 
-	// noLeaderYet has what servers say while the leader is replaced.
+	// noLeaderYet matches the errors that servers return during a change of leader.
 	noLeaderYet = regexp.MustCompile(`not ready to serve consistent reads|not the leader|leadership (lost|transfer)|raft is already shutdown|timed out enqueuing operation|^no servers$`)
 
-	// requiresTLS has what servers respond to a request without TLS: Go, nginx and Apache.
+	// requiresTLS matches the responses of Go, nginx and Apache to plain HTTP on a TLS port.
 	requiresTLS = regexp.MustCompile(`http request to an https server|http request was sent to https port|speaking plain http to an ssl`)
 )
 
-// These notes say what a message does not. They are added to the body that other clients get, so that nomad.Classify finds the same meaning.
+// A note states something that the Transport has found out and that Nomad's message does not say.
+// Notes are appended to the response body that an external client receives, so that nomad.Classify
+// can reach the same conclusion from the body alone.
 const (
 	regionIsDown       = "all servers of the region are down"
 	regionIsMissing    = "the servers know no region with this name"
@@ -46,7 +52,8 @@ const (
 	outcomeUnknown     = "it is unknown whether the agent has acted on the request"
 )
 
-// cutNote splits the body that another client has got into Nomad's message and the note, if any.
+// cutNote splits a body that an external client received into Nomad's message and the note that the
+// Transport appended, if any.
 func cutNote(body string) (message, note string) {
 	for _, note := range []string{
 		regionIsDown, regionIsMissing, serverHasFailed, serverMayBeDown,
@@ -59,13 +66,16 @@ func cutNote(body string) (message, note string) {
 	return body, ""
 }
 
-// taskAPIFailure is what the task API says whenever it cannot check a token with the leader, in lower case.
+// taskAPIFailure is the lowercased message that the task API returns whenever it cannot verify a
+// token with the leader.
 const taskAPIFailure = "server error authenticating request"
 
-// maxErrorBody is how many bytes of a response that reports a failure say what it means.
+// maxErrorBody is the number of bytes of an error response that are used to classify it.
 const maxErrorBody = 64 << 10
 
-// hasMark reports whether a response has Nomad's mark: agents add Accept-Encoding to Vary in all responses of their API. Proxies can join and rewrite the values.
+// hasMark reports whether a response carries Nomad's mark, which is the value Accept-Encoding in
+// the Vary header. Agents add it to every API response. Proxies may merge Vary headers or change
+// their case, and may set the same value on their own HTML pages, which therefore do not count.
 func hasMark(header http.Header) bool {
 	for _, list := range header["Vary"] {
 		for name := range strings.SplitSeq(list, ",") {
@@ -77,13 +87,15 @@ func hasMark(header http.Header) bool {
 	return false
 }
 
-// classify makes an error of a response that reports a failure. It considers who has sent the response, and the token of the request.
+// classify converts an error response into a StatusError. In addition to the status and the
+// message, it considers whether a proxy sent the response, and what kind of token the request had.
 func (r *request) classify(res *http.Response, text string) *StatusError {
 	start := text[:min(len(text), maxErrorBody)]
 	endpoint := r.Endpoint
 	endpoint.Role = cmp.Or(endpoint.Role, r.route.role)
 	kinds, hint := endpoint.Classify(res.StatusCode, start)
-	if strings.HasPrefix(strings.TrimSpace(start), "{") { // It may be a variable with its secrets.
+	if strings.HasPrefix(strings.TrimSpace(start), "{") {
+		// A JSON body may be a Nomad variable that contains secrets, so keep only its message.
 		doc, _ := documentOf(start)
 		start = doc.message()
 	}
@@ -111,7 +123,9 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 	return statusErr
 }
 
-// isFromProxy reports whether a response lacks Nomad's mark, although the responses of its agent are known to have it. The task API's socket sends no mark.
+// isFromProxy reports whether a response appears to come from a proxy, because it lacks the headers
+// that the Client expects from this agent. It is always false for a unix socket, because the task
+// API does not send Nomad's mark.
 func (r *request) isFromProxy(header http.Header) bool {
 	if r.agent == nil || r.acceptsNotFound || r.config.Socket != "" {
 		return false
@@ -120,42 +134,46 @@ func (r *request) isFromProxy(header http.Header) bool {
 	return !isFromNomad && (r.agent.hasMark.Load() || r.config.WaitForReady || r.wasNomadConfirmed)
 }
 
-// isUnmarkedRefusal reports whether the 404 for a write is taken for Nomad's, although it lacks the mark.
-// That is so if the successes of its agent lack the mark too, and the message is not a proxy's. A
-// write cannot be sent again to find out.
+// isUnmarkedRefusal reports whether a 404 in response to a write should be attributed to Nomad
+// although it lacks Nomad's mark. That is the case if the agent's successful responses lack the
+// mark too, and the message does not look like a proxy's. The Transport has to decide from these
+// signs, because it cannot repeat the write to find out.
 func (r *request) isUnmarkedRefusal(message string) bool {
 	neverMarks := r.agent.hasSucceeded.Load() && !r.agent.hasMark.Load()
 	return r.repeat != always && neverMarks && message != noRoute && !strings.HasPrefix(message, "<")
 }
 
-// isProxyNotFound reports whether an error is a proxy's own 404.
+// isProxyNotFound reports whether err is a 404 response that came from a proxy and not from Nomad.
 func isProxyNotFound(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && response.isFromProxy
 }
 
-// isTaskAPIFailure reports whether the task API could not check a token with the leader.
+// isTaskAPIFailure reports whether err means that the task API could not verify a token with the
+// leader.
 func isTaskAPIFailure(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && strings.EqualFold(response.Message, taskAPIFailure)
 }
 
-// addNote gives a response the meaning that it has together with a note.
+// addNote attaches one of the Transport's findings to the error, and classifies the error again
+// with that note included.
 func (e *StatusError) addNote(note string) {
 	e.Kinds, _ = new(Endpoint).Classify(e.StatusCode, e.Message+": "+note)
 	e.Hint = note
 	e.note = note
 }
 
-// Classify says what a response that reports a failure means, and explains it where the agent's message does not. The
-// rules come from recorded responses.
+// Classify returns the sentinel errors that an error response matches, and a hint if the agent's
+// message needs an explanation. The rules are based on responses recorded from real agents.
 func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint string) {
 	if match := forwardedStatus.FindStringSubmatch(text); match != nil {
 		status, _ = strconv.Atoi(match[1])
 		text = match[2]
 	}
 	text = strings.TrimSpace(text)
-	isDenied := status == http.StatusForbidden || strings.HasSuffix(text, "Permission denied") // the error of a file has a small p
+	// The comparison is case-sensitive, because file system errors end in "permission denied".
+	isDenied := status == http.StatusForbidden || strings.HasSuffix(text, "Permission denied")
 	text = strings.ToLower(text)
 	has := func(part string) bool { return strings.Contains(text, part) }
 	means := func(hint string, kinds ...error) ([]error, string) { return kinds, hint }
@@ -164,11 +182,14 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		proxy = "this may be the page of a proxy in front of the agent, or of another server"
 	}
 	switch {
-	case status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect: // http.Client has not followed it
+	case status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect:
+		// http.Client returns these redirects only if it cannot send the body again.
 		return means("the body of the request can be sent only once", ErrRedirect)
 	case status < 400:
 		return nil, ""
-	case status == http.StatusConflict, conflict.MatchString(text): // The text of a 409 can be a variable.
+	case status == http.StatusConflict, conflict.MatchString(text):
+		// This case comes early because the body of a 409 can be a Nomad variable with arbitrary
+		// text.
 		return means("", ErrConflict)
 	case strings.HasSuffix(text, jobIsInvalid) && missingParent.MatchString(text):
 		return means("", ErrInvalidArgument, ErrNotFound)
@@ -196,7 +217,8 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		return means("", ErrNoLeader, ErrUnavailable)
 	case status == http.StatusInternalServerError && (lostConnection.MatchString(text) || noLeaderYet.MatchString(text)):
 		return means("", ErrUnavailable)
-	case status == http.StatusNotFound && ep.Path == selfTokenPath && invalidToken.MatchString(text): // before Nomad 1.10.1
+	case status == http.StatusNotFound && ep.Path == selfTokenPath && invalidToken.MatchString(text):
+		// Before Nomad 1.10.1, this endpoint responds to an unknown token with 404.
 		return means("the ACL token is unknown", ErrInvalidToken, ErrPermissionDenied, ErrNotFound)
 	case status != http.StatusNotFound && invalidToken.MatchString(text):
 		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)
@@ -216,7 +238,8 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		return means(proxy, ErrUnavailable)
 	case has("no path to region"):
 		return means("a region that the request needs does not exist, or all its servers are down", ErrUnavailable)
-	case has("no path to node"): // while it restarts, or when it is down
+	case has("no path to node"):
+		// The node is restarting or is down.
 		return means("the servers have no connection to the node", ErrUnavailable)
 	case strings.HasSuffix(strings.TrimSuffix(text, " endpoint"), "enterprise only"):
 		return means("", ErrUnsupported)
@@ -226,7 +249,8 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		return means("this agent does not have the endpoint", ErrUnsupported)
 	case status == http.StatusNotFound, unknownTarget.MatchString(text):
 		return means(proxy, ErrNotFound)
-	case has("index error: "): // of the server's database
+	case has("index error: "):
+		// The server's database returns this error for a malformed ID.
 		return means("an ID in the request is malformed: want the full one", ErrInvalidArgument)
 	case status == http.StatusBadRequest, status == http.StatusUnprocessableEntity, has("illegal base64"):
 		return means(proxy, ErrInvalidArgument)

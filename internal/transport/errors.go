@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Package nomad has these errors under the same names, and documents them.
+// Package nomad exports these errors under the same names, and documents them.
 var (
 	ErrUnavailable      = errors.New("nomad: unavailable")
 	ErrOutcomeUnknown   = errors.New("nomad: outcome unknown")
@@ -45,25 +45,41 @@ func newKindOf(general error, text string) error { return &narrowError{text, gen
 func (e *narrowError) Error() string        { return e.text }
 func (e *narrowError) Is(target error) bool { return target == e.general }
 
-// StatusError is a response that reports a failure. Programs get it as a nomad.APIError, which documents the fields.
+// A StatusError describes an error response. Programs see it as a nomad.APIError, whose
+// documentation covers the fields.
 type StatusError struct {
 	Method     string
 	Address    string
 	Path       string
 	StatusCode int
 	Message    string
-	Body       *string // package fmt never prints what a pointer to a string points to
-	Hint       string  // explains the message
-	Kinds      []error // what it means
 
-	note        string        // what the transport has found out, and the message does not say
-	hasMark     bool          // the response has Nomad's mark
-	isFromProxy bool          // it is a 404 without Nomad's mark
-	retryAfter  time.Duration // how long the response asks to wait
-	public      func(*StatusError) error
+	// Body may contain secrets. It is a pointer because package fmt prints only the address of a
+	// pointer to a string.
+	Body *string
+
+	// Hint explains the message, or says what to do about it.
+	Hint string
+
+	// Kinds lists the sentinel errors that this error matches.
+	Kinds []error
+
+	// note is a finding of the Transport that the message does not state, such as regionIsDown.
+	note string
+
+	// hasMark is set if the response carried Nomad's mark, the Vary header that agents add.
+	hasMark bool
+
+	// isFromProxy is set for a 404 that is attributed to a proxy and not to Nomad.
+	isFromProxy bool
+
+	// retryAfter is the delay that the response's Retry-After header asked for.
+	retryAfter time.Duration
+
+	public func(*StatusError) error
 }
 
-// Error returns the request, the status, the message and, where it helps, an explanation.
+// Error returns a text that consists of the request, the status, the message and the hint, if any.
 func (e *StatusError) Error() string {
 	var builder strings.Builder
 	fmt.Fprintf(&builder, "nomad: %s %s%s:", e.Method, e.Address, e.Path)
@@ -76,56 +92,67 @@ func (e *StatusError) Error() string {
 	if e.Hint != "" {
 		builder.WriteString(": " + e.Hint)
 	}
-	if e.Is(ErrOutcomeUnknown) && len(e.Kinds) > 1 { // The message alone would read like a refusal.
+	// Without this addition, an error that has another meaning too would read like a refusal.
+	if e.Is(ErrOutcomeUnknown) && len(e.Kinds) > 1 {
 		builder.WriteString(": " + outcomeUnknown)
 	}
 	return builder.String()
 }
 
-// Is reports whether the response means target.
+// Is reports whether target is one of e.Kinds.
 func (e *StatusError) Is(target error) bool { return slices.Contains(e.Kinds, target) }
 
-// As finds the error of Config.PublicError.
+// As lets errors.As find the public error type that Config.PublicError creates from e.
 func (e *StatusError) As(target any) bool { return e.public != nil && errors.As(e.public(e), target) }
 
-// requestError is an error with the request in its message. The errors behind it can have secrets in theirs, so they can be
-// matched but not unwrapped.
+// A requestError is an error whose message names the request. The underlying error may have secrets
+// in its message, so it can be matched with errors.Is and errors.As but not unwrapped.
 type requestError struct {
 	text string
 	err  error
 
-	address, reason string // two parts of text; empty unless the error is about one request
+	// address and reason repeat two parts of text. They are empty unless the error is about a
+	// single request.
+	address, reason string
 }
 
 func newRequestError(text string, err error) *requestError {
 	return &requestError{text: text, err: err}
 }
 
-// Parts returns the agent's address and the reason for the failure, without the method and the path.
-// Both are empty if the error is not about one request. nomadops words its own messages with them.
+// Parts returns the agent's address and the reason for the failure, without the method and the
+// path. Both are empty if the error is not about a single request. Package survey and nomadops use
+// them to compose their own messages.
 func (e *requestError) Parts() (address, reason string) { return e.address, e.reason }
 
 func (e *requestError) Error() string        { return e.text }
 func (e *requestError) Is(target error) bool { return errors.Is(e.err, target) }
 func (e *requestError) As(target any) bool   { return errors.As(e.err, target) }
 
-// Timeout is what url.Error.Timeout calls, for programs with an http.Client of ours.
+// Timeout reports whether the error is a timeout. The url.Error that http.Client returns calls this
+// method.
 func (e *requestError) Timeout() bool { return errors.Is(e.err, context.DeadlineExceeded) }
 
-// failure is a request without a response.
+// A failure is the error of an attempt that produced no usable response.
 type failure struct {
 	error
-	unsent    bool // the agent has not received it
-	temporary bool // it is an ErrUnavailable
+
+	// unsent is set if the request is known not to have reached the agent.
+	unsent bool
+
+	// temporary makes the error match ErrUnavailable.
+	temporary bool
 }
 
 func (f failure) Is(target error) bool { return f.temporary && target == ErrUnavailable }
 func (f failure) Unwrap() error        { return f.error }
 
-// Timeout is what url.Error.Timeout calls, for programs with an http.Client of ours.
+// Timeout reports whether the error is a timeout. The url.Error that http.Client returns calls this
+// method.
 func (f failure) Timeout() bool { return errors.Is(f.error, context.DeadlineExceeded) }
 
-// failures are why none of several agents has responded. The first one says what has become of the request.
+// failoverErrors lists the reasons why each of several agents could not serve a request. Only the
+// first error is unwrapped, so it determines what the whole list matches.
 type failoverErrors []error
 
 func (f failoverErrors) Error() string {
@@ -138,11 +165,14 @@ func (f failoverErrors) Error() string {
 
 func (f failoverErrors) Unwrap() error { return f[0] }
 
-// errLeft is why a request ends that waits for an agent which has been left.
+// errAgentSwitched is the cause with which the monitor cancels an attempt after it has switched to
+// another agent.
 var errAgentSwitched = errors.New("nomad: another agent is in use")
 
-// errLocalAgentIsBack is why a Client leaves an agent that works.
+// errLocalAgentIsBack is the reason that is logged when the Client switches from a working agent
+// back to the client agent at the first address.
 var errLocalAgentIsBack = errors.New("nomad: the client agent at the first address works again")
 
-// errNewLeader is why a request ends that an agent may have passed on to an old leader.
+// errNewLeader is the cause with which the monitor cancels an attempt that the agent may have
+// forwarded to the previous leader.
 var errNewLeader = errors.New("nomad: the leader has changed before there was a response")

@@ -15,9 +15,12 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// transportError gives an error of http.Client its meaning.
+// transportError classifies an error from http.Client. The result says whether the failure is
+// temporary, and whether the request is known to be unsent.
 func (a *attempt) transportError(conns *connections, err error) error {
-	// Only the pool knows whether a request was sent. Another transport can return the cause of the context, which may be the error of another request.
+	// Trust the error to say that the request was unsent only if the request reached the pool. A
+	// custom transport may return the context's cause, which can be the error of a different
+	// request.
 	isUnsent := a.ticket.HasReachedPool() && agentconn.IsUnsent(err)
 	meaning := a.transportMeaning(conns, err, isUnsent)
 	if isUnsent {
@@ -26,10 +29,12 @@ func (a *attempt) transportError(conns *connections, err error) error {
 	return meaning
 }
 
-// transportMeaning is what transportError can tell from the error and the context, with any transport.
+// transportMeaning does the part of transportError's work that applies to any transport. It
+// classifies err by its type and by the state of the attempt's context.
 func (a *attempt) transportMeaning(conns *connections, err error, isUnsent bool) error {
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
-		err = failed.Err // without the URL, which has the query in it
+		// Drop the URL from the message, because it includes the query.
+		err = failed.Err
 	}
 	waited := errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse) || errors.Is(err, agentconn.ErrNoConnection)
 	waited = waited && isUnsent
@@ -71,14 +76,14 @@ func (a *attempt) transportMeaning(conns *connections, err error, isUnsent bool)
 	return err
 }
 
-// isTLSAlert reports whether the other side has ended a TLS connection with an alert.
+// isTLSAlert reports whether err means that the peer closed a TLS connection with an alert.
 func isTLSAlert(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "remote error"
 }
 
-// isPermanent reports whether the next attempt to connect fails in the same way. A unix socket on which nobody listens may
-// belong to an agent that restarts.
+// isPermanent reports whether a dial error would recur on the next attempt. A unix socket without a
+// listener is not a permanent error, because its agent may be restarting.
 func isPermanent(dial *net.OpError) bool {
 	if dial.Net != "unix" {
 		return isCertificate(dial) || errors.As(dial, new(tls.RecordHeaderError))
@@ -87,10 +92,12 @@ func isPermanent(dial *net.OpError) bool {
 		func(target error) bool { return errors.Is(dial, target) })
 }
 
-// proxyError reports that a proxy refused to connect to the agent.
+// A proxyError reports that an HTTP proxy rejected the CONNECT request for an agent.
 type proxyError struct {
 	status int
-	text   string // such as 502 Bad Gateway
+
+	// text is the status with its description, such as "502 Bad Gateway".
+	text string
 }
 
 func (e *proxyError) Error() string {

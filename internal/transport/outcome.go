@@ -12,16 +12,18 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// isUnsent reports whether a request has failed on the way to the agent.
+// isUnsent reports whether err means that the request never reached the agent.
 func isUnsent(err error) bool {
 	var failed failure
 	return errors.As(err, &failed) && failed.unsent
 }
 
-// hasNotActed reports whether the error of an attempt proves that the request has not taken effect, and never will. This one decision says both whether a
-// write may be sent again and whether its error is an ErrOutcomeUnknown.
+// hasNotActed reports whether an attempt's error proves that the request has not taken effect and
+// never will. This single decision determines both whether a write may be sent again and whether
+// its error matches ErrOutcomeUnknown.
 //
-// It does not look into wrapped errors. The cause of a cancelled context is one of them, and is often the error of another request.
+// It deliberately does not unwrap err. A wrapped error may be the cause of a canceled context,
+// which is often the error of a different request.
 func (r *request) hasNotActed(err error) bool {
 	switch err := err.(type) {
 	case failure:
@@ -32,40 +34,47 @@ func (r *request) hasNotActed(err error) bool {
 	return false
 }
 
-// mayFailAfterWriting reports whether this request can get a response that looks like a refusal
-// although it has been carried out.
+// mayFailAfterWriting reports whether the request may have been applied even though the response
+// looks like a refusal.
 func (r *request) mayFailAfterWriting(response *StatusError) bool {
 	if r.isMultiregion {
-		// Nomad goes on to the other regions after it has stored such a job, and any of their errors
-		// can come back. Agents derive the status 403 from the text of an error.
+		// Nomad stores a multiregion job before it contacts the other regions, and may return any
+		// of their errors. Even a 403 proves nothing, because agents derive that status from the
+		// text of an error.
 		return response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusInternalServerError
 	}
 	return r.route.agentsResend && response.Is(ErrUnavailable)
 }
 
-// notForwarded are the statuses with which a proxy refuses a request instead of forwarding it. Any
-// other response of a proxy proves nothing, because it can stand for a failure after the request was
-// forwarded. For example, nginx responds with 404 or 403 if it cannot read its page for a 502.
+// notForwarded lists the statuses with which a proxy rejects a request without forwarding it. Other
+// statuses from a proxy prove nothing, because they can result from a failure after the request was
+// forwarded. For example, nginx responds with 404 or 403 if it cannot read its error page for a
+// 502.
 var notForwarded = []int{
 	http.StatusBadRequest, http.StatusUnauthorized, http.StatusProxyAuthRequired,
 	http.StatusRequestEntityTooLarge, http.StatusRequestURITooLong,
 }
 
-// noRoute is what Traefik says while it has no server to forward a request to.
+// noRoute is the message that Traefik returns while it has no server to forward a request to.
 const noRoute = "404 page not found"
 
-// isRefusal reports whether a response says that the request was not carried out.
+// isRefusal reports whether a response is a refusal, which means that the request was rejected
+// before it changed anything.
 func isRefusal(response *StatusError) bool {
-	body := *cmp.Or(response.Body, &response.Message) // Message may be shortened or redacted.
+	// Prefer the full body, because Message may have been shortened or redacted.
+	body := *cmp.Or(response.Body, &response.Message)
 	switch status := response.StatusCode; {
 	case response.note == messageIsCut:
 		return false
 	case status == http.StatusTooManyRequests:
-		// With TLS, an agent can run the request on a connection that it refuses. A proxy can use TLS even if the Client does not.
+		// An agent's own 429 proves nothing, because with TLS the agent may still run a request
+		// that arrived on a connection which it refuses. This holds for http:// addresses too,
+		// because a proxy may use TLS to reach the agent.
 		return !agentconn.IsRefusal([]byte(body))
 	case response.isFromProxy, strings.HasPrefix(response.Message, "<"):
 		return slices.Contains(notForwarded, status) || response.Message == noRoute
-	case status == http.StatusRequestTimeout: // some proxies say so when the agent is slow
+	case status == http.StatusRequestTimeout:
+		// Some proxies return 408 when the agent is slow to respond.
 		return false
 	case status < http.StatusInternalServerError:
 		return true
@@ -73,7 +82,8 @@ func isRefusal(response *StatusError) bool {
 	return response.note == jobIsInvalid || isRefusalMessage(body)
 }
 
-// withOutcome adds to an error whether its request is a write that may have taken effect. Every error passes through here on its way to the program.
+// withOutcome makes err match ErrOutcomeUnknown if the request is a write that may have taken
+// effect. The error of every request passes through it before it reaches the program.
 func (r *request) withOutcome(err error) error {
 	isUnknown := r.isWrite && r.mayHaveActed
 	response, isResponse := err.(*StatusError)
@@ -88,8 +98,13 @@ func (r *request) withOutcome(err error) error {
 	return &unknown
 }
 
-// forOtherClients returns the result of a request through HTTPClient. Nomad's official client keeps only the status and the body of a response for Classify,
-// so what they do not say is added to the body. That does not help with a 404 or a 409, which it takes for an answer. These become errors.
+// forExternalClient converts the final result of a request into the response or error that an
+// external client receives.
+//
+// Nomad's official client keeps only the status and the body of an error response, so the
+// Transport's findings are appended to the body, where Classify reads them. That does not work for
+// a 404 or a 409, which the official client treats as a regular answer. A proxy's 404, and a 409
+// for a write that may have been applied, are therefore returned as errors.
 func (r *request) forExternalClient(last result) (*http.Response, error) {
 	res := last.res
 	response := &StatusError{}
@@ -100,7 +115,8 @@ func (r *request) forExternalClient(last result) (*http.Response, error) {
 	if !errors.As(last.err, &response) {
 		return res, nil
 	}
-	// Classify would take such a response for a refusal, although the write may have taken effect.
+	// If Classify would mistake the response for a refusal although the write may have taken
+	// effect, the body has to say that the outcome is unknown.
 	looksRefused := res.StatusCode < http.StatusInternalServerError || isRefusal(response) || response.note == messageIsCut
 	isDoubtful := r.isWrite && r.mayHaveActed && looksRefused
 	if response.isFromProxy || isDoubtful && res.StatusCode == http.StatusConflict {
@@ -124,7 +140,8 @@ func (r *request) forExternalClient(last result) (*http.Response, error) {
 	return res, nil
 }
 
-// withAgent adds to an error which agent has failed, if that is not the one in the URL. http.Client names only that one.
+// withAgent adds the address of the agent that failed to err, if it differs from the address in the
+// request's URL. http.Client mentions only the URL in its errors.
 func (r *request) withAgent(err error) error {
 	if r.agent == nil || r.config.Socket != "" || hostOf(r.agent.url) == hostOf(r.original.URL) {
 		return err
@@ -132,7 +149,8 @@ func (r *request) withAgent(err error) error {
 	return r.wrap(err)
 }
 
-// outcomeError is why a request has failed without a response that says so.
+// An outcomeError wraps an error other than a StatusError, and records whether the request is a
+// write that may have taken effect.
 type outcomeError struct {
 	err       error
 	isUnknown bool
@@ -148,15 +166,18 @@ func (e *outcomeError) Error() string {
 func (e *outcomeError) Is(target error) bool { return e.isUnknown && target == ErrOutcomeUnknown }
 func (e *outcomeError) Unwrap() error        { return e.err }
 
-// Timeout is what url.Error.Timeout calls, for programs with an http.Client of ours.
+// Timeout reports whether the error is a timeout. The url.Error that http.Client returns calls this
+// method.
 func (e *outcomeError) Timeout() bool { return errors.Is(e.err, context.DeadlineExceeded) }
 
-// Classify is nomad.Classify for an error that package nomad has not made.
+// Classify implements nomad.Classify for errors that do not come from package nomad, such as those
+// of the official client.
 func Classify(err error) error {
 	if errors.As(err, new(*outcomeError)) {
 		return err
 	}
-	var status interface { // api.UnexpectedResponseError
+	// The official client's api.UnexpectedResponseError implements this interface.
+	var status interface {
 		StatusCode() int
 		Body() string
 	}
@@ -165,14 +186,17 @@ func Classify(err error) error {
 	case strings.Contains(err.Error(), "cas conflict: expected ModifyIndex"):
 		return &classifiedError{err, []error{ErrConflict}}
 	case strings.Contains(err.Error(), "conflicting operation over lock"):
-		// The official client repeats the requests for a lock, and can conflict with its own.
+		// The official client retries lock requests, so the conflict may be with its own earlier
+		// attempt.
 		return &classifiedError{err, []error{ErrConflict, ErrOutcomeUnknown}}
 	default:
 		return &classifiedError{err, []error{ErrOutcomeUnknown}}
 	}
 	text, isUnknown := strings.CutSuffix(status.Body(), ": "+outcomeUnknown)
 	kinds, _ := new(Endpoint).Classify(status.StatusCode(), text)
-	if doc, _ := documentOf(text); doc.Healthy != nil { // of Autopilot, whose status 429 is no limit on requests
+	if doc, _ := documentOf(text); doc.Healthy != nil {
+		// The body is Autopilot's health report, for which status 429 means unhealthy and not rate
+		// limited.
 		kinds = []error{ErrUnhealthy}
 	}
 	message, note := cutNote(text)
@@ -182,7 +206,8 @@ func Classify(err error) error {
 	return &classifiedError{err, kinds}
 }
 
-// classifiedError is an error of another client with its meanings.
+// A classifiedError wraps an external client's error so that it matches this package's sentinel
+// errors.
 type classifiedError struct {
 	error
 	kinds []error

@@ -5,9 +5,10 @@ import (
 	"strings"
 )
 
-// Nomad reports most refusals with the status 500, like failures in the middle of a write. The
-// patterns in this file match the messages with which it refuses a request before it has changed
-// anything. TestRefusalsOfRealServers checks those for everyday mistakes on real servers.
+// Nomad reports most refusals with status 500, which it also uses for failures in the middle of a
+// write. The patterns in this file match the messages with which it rejects a request before it has
+// changed anything. TestRefusalsOfRealServers checks the messages for common mistakes against real
+// servers.
 var (
 	invalidWrite = refusalPattern(
 		`cannot update job from type ".*" to ".*"`,
@@ -29,14 +30,15 @@ var (
 		`job ".*" in namespace ".*" at version \d+ not found`,
 	)
 
-	// conflict matches the message for a job that has another index or version than the request enforces.
+	// conflict matches the message for a job whose modify index or version differs from the one
+	// that the request requires.
 	conflict = refusalPattern(
 		`enforcing job modify index.*`,
 		`current job has version \d+; enforcing version.*`,
 	)
 
 	otherRefusal = refusalPattern(
-		// The request has not reached the server or the leader that would carry it out.
+		// The request did not reach the server or the leader that would have carried it out.
 		`no (cluster leader|leader|servers|path to region)`,
 		`failed to (get conn|start stream)(: .*)?`,
 		`not ready to serve consistent reads`,
@@ -48,32 +50,35 @@ var (
 		`acl token (not found|expired)( or invalid workload identity: .*)?`,
 		`(could not resolve user: )?(acl token lookup failed|failed to (resolve acl|parse signed|verify) token): .*`,
 
-		// The agent cannot handle such a request, or cannot parse an argument.
+		// The agent does not support this kind of request, or cannot parse an argument.
 		`invalid method`,
 		`server only endpoint`,
 		`(nomad )?enterprise only( endpoint)?`,
 		`(failed to lookup \w+: )?[\w ]+ lookup failed: index error: .*`,
 		`illegal base64 data at input byte \d+`,
 
-		// Another agent has refused the request with a status of its own.
+		// The request was forwarded, and the receiving agent rejected it with a 4xx status.
 		`rpc error:: 4(0[0349]|22),.*`,
 	)
 
-	// errorList matches a list of errors. In the response to a job, it lists what is wrong with the
-	// job. Other endpoints also use such a list for the steps that failed while others succeeded.
+	// errorList matches a message that lists several errors. In response to a job, it lists the
+	// job's validation errors. Other endpoints use the same format when some steps failed and
+	// others succeeded, so the format alone does not prove a refusal.
 	errorList = refusalPattern(`\d+ errors? occurred:.*`)
 
-	// remoteFailure matches an entry of that list that is not the job's fault, because the server
-	// could not reach another server or Vault.
+	// remoteFailure matches a list of errors that includes a failure to reach another server or
+	// Vault. Such a list does not mean that the job is invalid.
 	remoteFailure = regexp.MustCompile(`(?is)occurred:.*(rpc error|failed to lookup vault token)`)
 
-	// missingParent matches the entry of that list for a namespace or node pool that does not exist.
+	// missingParent matches the validation error for a job whose namespace or node pool does not
+	// exist.
 	missingParent = regexp.MustCompile(`\* job ".*" is in nonexistent (namespace|node pool) "`)
 )
 
-// refusalPattern returns a pattern that matches only whole messages, in upper or lower case, after the
-// prefixes that agents add when they forward a request. As a part of a longer message, the same text
-// could be about a later step of a write, or be quoted from the request.
+// refusalPattern returns a case-insensitive pattern that matches any of the given messages in full,
+// apart from the prefixes that agents add when they forward a request. A partial match would prove
+// nothing, because the same text could refer to a later step of a write, or be quoted from the
+// request.
 func refusalPattern(messages ...string) *regexp.Regexp {
 	return regexp.MustCompile(`(?is)^\s*(rpc error: |rpc error:: 500,)*(` + strings.Join(messages, "|") + `)\s*$`)
 }
@@ -88,7 +93,8 @@ func isRefusalMessage(message string) bool {
 	return false
 }
 
-// isInvalidJob reports whether the message for a request with a job lists the job's mistakes.
+// isInvalidJob reports whether message, the response to a request with a job, is a list of
+// validation errors.
 func isInvalidJob(message string) bool {
 	return errorList.MatchString(message) && !remoteFailure.MatchString(message)
 }

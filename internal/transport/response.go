@@ -16,18 +16,24 @@ import (
 	"time"
 )
 
-// These are the default limits of a response in bytes.
+// These are the default size limits of a response, in bytes.
 const (
-	SmallResponse = 1 << 20  // for all that does not grow with the cluster
-	largeResponse = 64 << 20 // for the list of members, and for what is read of a response to other clients before they get it
+	// SmallResponse applies to responses whose size does not depend on the size of the cluster.
+	SmallResponse = 1 << 20
+
+	// largeResponse applies to the list of members. It is also how much of a response is buffered
+	// before it is passed to an external client.
+	largeResponse = 64 << 20
 )
 
-// reportsFailure reports whether the status of a response is that of a failure. Other clients follow redirects themselves.
+// reportsFailure reports whether a response has an error status. A redirect counts as an error only
+// for this library's own requests, because external clients follow redirects themselves.
 func (r *request) reportsFailure(res *http.Response) bool {
 	return res.StatusCode >= http.StatusBadRequest || r.isFromLibrary && res.StatusCode >= http.StatusMultipleChoices
 }
 
-// readSuccess reads the body of a response that reports no failure, unless it is a stream. So a response that breaks off is a failed attempt.
+// readSuccess reads the body of a successful response into memory, unless it is a stream. That way,
+// a body that is cut off fails the attempt, and the request can be retried.
 func (r *request) readSuccess(ctx context.Context, res *http.Response) error {
 	if r.isStream && res.Header.Get("Content-Length") != "0" || !r.isFromLibrary && res.StatusCode == http.StatusSwitchingProtocols {
 		return nil
@@ -61,22 +67,24 @@ func (r *request) readSuccess(ctx context.Context, res *http.Response) error {
 // streamAfter is how long a response that may be a stream is buffered before it is passed on.
 const streamAfter = time.Second
 
-// mayBeStream reports whether a response to another client may come from an endpoint that streams
-// and is not in the route table. Such a response has neither a length nor an index.
+// mayBeStream reports whether a response to an external client may come from a streaming endpoint
+// that is missing from the route table. Such a response has neither a length nor a Raft index.
 func (r *request) mayBeStream(res *http.Response) bool {
 	return !r.isFromLibrary && res.ContentLength < 0 && res.Header.Get(indexHeader) == ""
 }
 
-// cutShort is the error of a body that could not be read to its end.
+// cutShort returns the error for a body that could not be read to its end.
 func cutShort(size int, err error) error {
 	return failure{error: fmt.Errorf("%w: it ended after %d bytes: %w", ErrInvalidResponse, size, err), temporary: true}
 }
 
-// CheckResponse refuses a response that reports no failure, but cannot be a document of the API either. It decompresses the body of any other.
+// CheckResponse returns an error if a seemingly successful response cannot have come from Nomad's
+// API, such as a web page. Otherwise it arranges for the body to be decompressed.
 func CheckResponse(res *http.Response, allowHTML bool) error {
 	contentType := res.Header.Get("Content-Type")
 	switch {
-	case res.StatusCode >= 300: // readFailure has found a document about health in it.
+	case res.StatusCode >= 300:
+		// The status is an error, but readFailure has recognized the body as a health report.
 	case strings.HasPrefix(contentType, "text/html") && !allowHTML:
 		return fmt.Errorf("%w: status %d, content type %q: it is a web page, not a response of Nomad's API", ErrInvalidResponse, res.StatusCode, contentType)
 	case res.StatusCode < 200, res.StatusCode == http.StatusPartialContent:
@@ -85,13 +93,14 @@ func CheckResponse(res *http.Response, allowHTML bool) error {
 	return unzip(res)
 }
 
-// unzip decompresses the body of a response.
+// unzip replaces a gzip-encoded response body with a reader that decompresses it.
 func unzip(res *http.Response) error {
 	if res.Header.Get("Content-Encoding") != "gzip" {
 		return nil
 	}
 	unzipped, err := gzip.NewReader(res.Body)
-	if err == io.EOF { // without a body, as the response to a HEAD
+	if err == io.EOF {
+		// The body is empty, as in the response to a HEAD request.
 		return nil
 	}
 	if err != nil {
@@ -101,11 +110,12 @@ func unzip(res *http.Response) error {
 	return nil
 }
 
-// gzipReaders holds the readers of plainText, which looks into every small compressed response. A new
-// reader allocates 40 KiB.
+// gzipReaders holds gzip readers for reuse by plainText, which inspects every small compressed
+// response. A new reader would allocate 40 KiB.
 var gzipReaders = sync.Pool{New: func() any { return new(gzip.Reader) }}
 
-// plainText returns the decompressed start of a body, up to limit bytes.
+// plainText decompresses up to limit bytes of a gzip-encoded body. It returns any other body
+// unchanged.
 func plainText(header http.Header, body []byte, limit int64) []byte {
 	if header.Get("Content-Encoding") != "gzip" {
 		return body
@@ -119,14 +129,17 @@ func plainText(header http.Header, body []byte, limit int64) []byte {
 	return text
 }
 
-// readFailure returns what a response means that reports a failure. The response can still be read. A document about health is no failure.
+// readFailure returns the error for a response with an error status, and leaves the body readable.
+// It returns nil for a health report, which agents send with an error status when something is
+// unhealthy.
 func (r *request) readFailure(ctx context.Context, res *http.Response) error {
 	body, err := buffer(res, SmallResponse)
 	if err != nil && ctx.Err() != nil {
 		return Cause(ctx)
 	}
 	text := string(plainText(res.Header, body, SmallResponse))
-	if err != nil && res.StatusCode == http.StatusInternalServerError { // Other statuses have a meaning without their message.
+	// A 500 cannot be classified without its complete message. Other statuses can.
+	if err != nil && res.StatusCode == http.StatusInternalServerError {
 		cut := r.classify(res, text)
 		cut.addNote(messageIsCut)
 		return cut
@@ -139,11 +152,16 @@ func (r *request) readFailure(ctx context.Context, res *http.Response) error {
 	return r.classify(res, text)
 }
 
-// document is what agents and proxies say in JSON about a failure.
+// A document holds the relevant fields of a JSON error response or health report.
 type document struct {
-	Message        string     // of a proxy
-	Healthy        *bool      // of a cluster
-	Server, Client *roleState // of an agent
+	// Message is set in the error responses of some proxies.
+	Message string
+
+	// Healthy is set in Autopilot's report on the health of the cluster.
+	Healthy *bool
+
+	// Server and Client are set in an agent's report on its own health.
+	Server, Client *roleState
 }
 
 // roleState is the health of an agent in one role.
@@ -157,7 +175,8 @@ func documentOf(text string) (doc document, err error) {
 	return doc, err
 }
 
-// isHealth reports whether the document is the health of an agent or a cluster. Proxies use the same statuses.
+// isHealth reports whether the document is a health report of an agent or a cluster. The status
+// alone does not show that, because proxies use the same statuses.
 func (d document) isHealth() bool { return d.Healthy != nil || d.Server != nil || d.Client != nil }
 
 func (d document) message() string {
@@ -174,7 +193,8 @@ func (d document) message() string {
 	return strings.Join(parts, "; ")
 }
 
-// retryAfter returns how long a response asks to wait: a number of seconds, or until a date.
+// retryAfter returns the delay that the Retry-After header asks for, or 0 if there is no such
+// header. The header may contain a number of seconds or a date.
 func retryAfter(header http.Header) time.Duration {
 	if date, err := http.ParseTime(header.Get("Retry-After")); err == nil {
 		return time.Until(date)
@@ -183,25 +203,28 @@ func retryAfter(header http.Header) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
-// isResponse reports whether an error is a response.
+// isResponse reports whether err is an error response, as opposed to a failure to get a response.
 func isResponse(err error) bool {
 	_, ok := errors.AsType[*StatusError](err)
 	return ok
 }
 
-// isFromNomad reports whether an error is a response with Nomad's mark.
+// isFromNomad reports whether err is an error response with Nomad's mark, the Vary header that
+// agents add.
 func isFromNomad(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && response.hasMark
 }
 
-// isErrorPage reports whether an error is a web page with which a proxy reports a failure of a server.
+// isErrorPage reports whether err is an HTML page with a 5xx status, which is how proxies report
+// that a server has failed.
 func isErrorPage(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && response.StatusCode >= http.StatusInternalServerError && strings.HasPrefix(response.Message, "<")
 }
 
-// isNoPath reports whether an agent says that it knows no living server of a region.
+// isNoPath reports whether err is Nomad's "No path to region" error, which means that the agent
+// knows no live server in that region.
 func isNoPath(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && strings.Contains(response.Message, "No path to region")

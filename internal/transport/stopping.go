@@ -13,19 +13,25 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// errStopping reports a response that must not be used, not even by other clients.
+// errStopping replaces the empty response of an agent that is shutting down. That response looks
+// like a success, so it must not reach the caller, even if the caller is an external client.
 var errStopping = errors.New("nomad: the agent returned an empty response, probably because it is shutting down")
 
-// isFromStoppingAgent reports whether a response is the empty one of a client agent that is being stopped.
+// isFromStoppingAgent reports whether res is an empty response from a client agent that is shutting
+// down.
 //
-// Such an agent drops requests, or the responses of servers, and reports success with values of zero: its lists are empty, a job that exists is not found, and
-// one that it did not register has the status 200. A server responds in the same way if there was nothing to do. So an empty response without a trace of a
-// server counts only if the agent is not being stopped.
+// Such an agent drops requests, or the servers' responses to them, and reports success with zero
+// values. Lists are empty, existing jobs are not found, and a job that was never registered gets
+// status 200. A server sends the same responses when there is nothing to return or to do. So unless
+// the headers show that a server was involved, an empty response may need probes to confirm that
+// the agent is not shutting down.
 func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bool {
 	req := attempt.request
 	index := res.Header.Get(indexHeader)
 	knowsLeader := res.Header.Get(knownLeaderHeader)
-	if knowsLeader == "false" && res.Header.Get(lastContactHeader) != "0" { // A server without a leader may answer only stale reads.
+	if knowsLeader == "false" && res.Header.Get(lastContactHeader) != "0" {
+		// A server without a leader answers only stale reads, so for any other request this
+		// response cannot have come from a server.
 		return !req.isStale()
 	}
 	if knowsLeader == "true" || index != "" && index != "0" {
@@ -36,14 +42,18 @@ func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bo
 	case content == hasValues:
 		return false
 	case req.isNeverFromServer(res.Header, content):
-		if !req.isStale() { // A server that has only just lost its leader answers stale reads like this.
+		// A server that has just lost its leader can answer a stale read in the same way, so that
+		// is no evidence of a shutdown.
+		if !req.isStale() {
 			attempt.agent.noteStopping()
 		}
 		return true
 	case attempt.agent == nil || !req.mayBeFromStoppingAgent(res, content):
 		return false
 	}
-	mayAsk := t.monitor.isNomadConfirmed(req.config) || attempt.agent.hasLeaderHeader.Load() // Without the probe, a write could be lost.
+	// Probe even an address that is not confirmed to be Nomad if it has sent Nomad's leader header,
+	// because a lost write could otherwise be reported as a success.
+	mayAsk := t.monitor.isNomadConfirmed(req.config) || attempt.agent.hasLeaderHeader.Load()
 	if !mayAsk {
 		return false
 	}
@@ -51,28 +61,32 @@ func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bo
 	if attempt.agent.wasStopping() || req.isAgentStopping(attempt.ctx, t.conns) {
 		return true
 	}
-	// Probes that wait for a connection can outlast a restart, and then reach another process.
+	// A failed dial during the probes means that the agent has exited. The probes may then have
+	// succeeded only because they reached the restarted agent.
 	return attempt.agent.wasStopping() || attempt.agent.failedDials.Load() > failedDials
 }
 
-// stoppingMemory is how long an agent that was seen to be shutting down is assumed to still be.
+// stoppingMemory is how long an agent is assumed to be shutting down after it was last seen to do
+// so.
 const stoppingMemory = 2 * time.Second
 
-// noteStopping notes that the agent has sent a response that no server sends. It can be called on nil.
+// noteStopping records that the agent has sent a response which shows that it is shutting down. It
+// does nothing if a is nil.
 func (a *agent) noteStopping() {
 	if a != nil {
 		a.stoppingAt.Store(int64(time.Since(epoch)))
 	}
 }
 
-// wasStopping reports whether the agent was seen to be shutting down a moment ago.
+// wasStopping reports whether the agent was seen shutting down within the last stoppingMemory.
 func (a *agent) wasStopping() bool {
 	at := a.stoppingAt.Load()
 	return at != 0 && time.Since(epoch)-time.Duration(at) < stoppingMemory
 }
 
-// noServerSends reports whether an empty response is one that never comes from a server. That is worth more than a probe, which behind a load balancer
-// reaches another agent.
+// isNeverFromServer reports whether an empty response is of a kind that no server sends for this
+// request. That is better evidence of a shutdown than a probe, which a load balancer may send to a
+// different agent.
 func (r *request) isNeverFromServer(header http.Header, content content) bool {
 	isListed := r.route.neverSends&content != 0
 	switch {
@@ -81,25 +95,31 @@ func (r *request) isNeverFromServer(header http.Header, content content) bool {
 	case header.Get(knownLeaderHeader) == "false":
 		return content != hasValues && !r.route.omitsLeader
 	}
-	return isListed && header.Get(indexHeader) != "" // Agents send an index for these writes, even if it is 0.
+	// Real agents send an index header for these writes, even if the index is 0.
+	return isListed && header.Get(indexHeader) != ""
 }
 
-// isDoubtful reports whether a stopping agent would send this empty response.
+// mayBeFromStoppingAgent reports whether an agent that is shutting down could have sent this empty
+// response.
 func (r *request) mayBeFromStoppingAgent(res *http.Response, content content) bool {
 	switch {
 	case res.Header.Get(indexHeader) == "0":
 		return true
-	case r.isWrite: // To some writes the agent responds by itself, whatever the server has said.
+	case r.isWrite:
+		// For some writes, the agent builds the response itself, regardless of what the server
+		// returned.
 		return r.needsLeader() && res.StatusCode < http.StatusMultipleChoices && hasMark(res.Header)
 	}
 	return content == onlyZeros
 }
 
-// isAgentStopping reports whether the agent that has responded to a request is a client agent that is being stopped, or is gone. If it is not, it was not being
-// stopped when it responded, either. A probe that is refused, as by a rate limit, or dropped says nothing.
+// isAgentStopping probes the agent that responded to r, and reports whether it is a client agent
+// that is shutting down or has exited. An agent that is not shutting down now was not shutting down
+// when it responded either. Probes that are rejected, for example by a rate limit, or that lose
+// their connection do not count as evidence.
 func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool {
-	// An agent that is being stopped still passes on half of all requests, by chance. It gets through all probes once in 65,536 times, and only if it lives
-	// that long.
+	// An agent that is shutting down still forwards a random half of its requests. The chance that
+	// it passes all of these probes is 1 in 65,536, even if it keeps running for that long.
 	const probes = 16
 
 	ask := func(path string, out any) error {
@@ -112,7 +132,8 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 		Server *struct{} `json:"server"`
 	}
 	if ask(healthPath, &health) == nil && health.Server != nil {
-		return false // A server needs nobody to pass its requests on.
+		// Only client agents forward their requests, so a server cannot have this problem.
+		return false
 	}
 	var passed, dropped int
 	for passed < probes && dropped < probes {
@@ -122,9 +143,13 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 		switch {
 		case err == nil && len(regions) > 0:
 			passed++
-		case isResponse: // An agent that is being stopped reports no errors, but a proxy can have lost it.
+		case isResponse:
+			// An agent that is shutting down returns no error responses, but a 502 from a proxy
+			// means that the agent is gone.
 			return response.StatusCode == http.StatusBadGateway
-		case agentconn.IsLost(err): // An agent that ends closes its connections one by one, and then accepts no new one.
+		case agentconn.IsLost(err):
+			// An exiting agent closes its connections one by one. Try again, because a new
+			// connection will be refused if it has exited.
 			dropped++
 			sleep(ctx, 10*time.Millisecond)
 		default:
@@ -134,7 +159,8 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 	return false
 }
 
-// content is a set of kinds of empty bodies.
+// A content value says what kind of empty body a response has, or is hasValues if the body is not
+// empty. The kinds are bit flags, so that a route can list several.
 type content int
 
 const (
@@ -145,14 +171,19 @@ const (
 	boolean
 	emptyText
 	emptyList
-	onlyZeros // an object that nobody has filled in
-	notFound  // a message with the status 404, which the agent makes of a result that is null
+
+	// onlyZeros is a JSON object in which every field has its zero value.
+	onlyZeros
+
+	// notFound is a 404 response, which agents generate when the result of a lookup is null.
+	notFound
 )
 
-// maxEmpty is a size in bytes that no empty response reaches.
+// maxEmpty is an upper bound for the size of an empty response, in bytes.
 const maxEmpty = 2 << 10
 
-// contentOf says in which way the body of a response is empty.
+// contentOf classifies an empty response: no body, null, an empty list, and so on. It returns
+// hasValues for any other response.
 func (r *request) contentOf(res *http.Response) content {
 	body, isBuffered := res.Body.(*bufferedBody)
 	if !isBuffered || body.buffer.Len() > maxEmpty || r.method() == http.MethodHead {
@@ -188,10 +219,12 @@ func (r *request) contentOf(res *http.Response) content {
 	return hasValues
 }
 
-// hasOnlyZeros reports whether a document is what agents make of a struct with several fields that nobody has filled in.
+// hasOnlyZeros reports whether document is a JSON object with several fields that all have zero
+// values, which is how agents encode an unpopulated struct.
 func hasOnlyZeros(document jsontext.Value) bool {
 	_, firstText, hasText := bytes.Cut(document, []byte(`":"`))
-	startsWithValue := hasText && len(firstText) > 0 && firstText[0] != '"' && firstText[0] != '0' // which spares most documents the decoder
+	// Most documents can be ruled out by their first string value, without running the decoder.
+	startsWithValue := hasText && len(firstText) > 0 && firstText[0] != '"' && firstText[0] != '0'
 	if document.Kind() != '{' || startsWithValue {
 		return false
 	}
@@ -203,7 +236,8 @@ func hasOnlyZeros(document jsontext.Value) bool {
 			return err == io.EOF && fields > 1
 		}
 		inside, length := decoder.StackIndex(decoder.StackDepth())
-		if inside == '{' && length%2 == 1 { // the name of a field
+		if inside == '{' && length%2 == 1 {
+			// This token is a field name and not a value.
 			fields++
 			continue
 		}
