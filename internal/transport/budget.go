@@ -11,51 +11,61 @@ import (
 	"time"
 )
 
-// budgetSize is how many retries can fail in a row before the budget is empty.
+// budgetSize is the number of failed retries that a full budget allows.
 const budgetSize = 100
 
-// budgetWait is how long a call waits while other calls have reserved its budget.
+// budgetWait is how long a call waits for a budget that other calls have reserved, before it
+// considers going ahead or giving up.
 const budgetWait = 2 * time.Second
 
-// budgets keep retries from multiplying the load on a cluster that is in trouble. Every attempt but
-// the first is a retry, at whichever agent. A budget allows budgetSize retries that fail, and one
-// more per second. A retry that succeeds costs nothing, so any number of requests get through a
-// failure that is over. A Client shares its budgets with its copies.
+// budgets holds the retry budgets, which keep retries from multiplying the load on a struggling
+// cluster. Every attempt after the first counts as a retry, whichever agent it goes to. A budget
+// allows budgetSize failed retries, and regains one per second. Successful retries are free, so any
+// number of requests can get through once a failure is over. A Client shares its budgets with its
+// copies.
 type budgets struct {
-	mu     sync.Mutex
-	fullAt map[budgetKey]time.Time // Each failed retry moves this time a second ahead.
+	mu sync.Mutex
 
-	reserved map[budgetKey]int // It counts the retries that are under way.
+	// fullAt holds the time at which each budget will be full again. Every failed retry moves that
+	// time one second ahead.
+	fullAt map[budgetKey]time.Time
+
+	// reserved counts the retries in progress for each budget.
+	reserved map[budgetKey]int
 }
 
-// A budgetKey names the requests that share a budget. A region, an endpoint or a token that keeps
-// failing must not take the retries of the others.
+// A budgetKey identifies the requests that share a budget. Budgets are separate so that one failing
+// region, endpoint or token cannot use up the retries of the others.
 type budgetKey struct {
 	address, region, resource, token string
 
-	isDenied bool // The token may lack the right for one object only.
+	// isDenied gives denied requests their own budget, because a token may lack permission for just
+	// one object.
+	isDenied bool
 }
 
-// budgetOf returns the budget of a request. Its resource is a word such as job, nodes or agent.
+// budgetOf returns the key of a request's budget. The resource is the first path segment after
+// /v1/, such as "job", "nodes" or "agent".
 func budgetOf(req *request) budgetKey {
 	resource, _, _ := strings.Cut(strings.TrimPrefix(req.path, "/v1/"), "/")
 	token := cmp.Or(req.callerToken, req.token)
 	return budgetKey{req.config.Addresses[0].Host, req.targetRegion(), resource, token, req.wasDenied}
 }
 
-// isMostlyLeft reports whether few retries have failed lately, so that those under way are likely to
-// be slow rather than failing.
+// isMostlyUnspent reports whether more than half of the request's budget is left. In that case, the
+// retries in progress are more likely to be slow than to be failing.
 func (b *budgets) isMostlyUnspent(req *request) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.left(budgetOf(req)) > budgetSize/2
 }
 
-// reserve takes a place in the budget for a retry that is about to begin. Without that, all calls of a
-// burst could be retried before the first of those retries has failed. The retry keeps its place until
-// release is called, or until it has lasted so long that it is probably working.
+// reserve sets aside one retry of the request's budget. Without reservations, every call in a burst
+// could be retried before the first of those retries has failed and been charged. The reservation
+// lasts until release is called, or at most for maxHold, after which the retry is probably working.
 //
-// If release is nil, isEmpty says whether the budget is used up, or only reserved for the moment.
+// If no reservation is possible, release is nil, and isEmpty reports whether the budget is used up
+// rather than temporarily reserved by other calls.
 func (b *budgets) reserve(req *request, maxHold time.Duration) (release func(), isEmpty bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -79,20 +89,20 @@ func (b *budgets) reserve(req *request, maxHold time.Duration) (release func(), 
 	}, false
 }
 
-// charge notes that a retry has failed.
+// charge deducts a failed retry from the request's budget.
 func (b *budgets) charge(req *request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.spend(budgetOf(req))
 }
 
-// left returns how many retries can still fail. The caller holds mu.
+// left returns how many more failed retries a budget allows. The caller must hold b.mu.
 func (b *budgets) left(key budgetKey) int {
 	missing := max(time.Until(b.fullAt[key]), 0)
 	return int((budgetSize*time.Second - missing) / time.Second)
 }
 
-// add takes a retry from a budget, unless it is empty. The caller holds mu.
+// spend deducts one retry from a budget, unless the budget is empty. The caller must hold b.mu.
 func (b *budgets) spend(key budgetKey) {
 	now := time.Now()
 	if !b.fullAt[key].After(now) {
@@ -104,8 +114,9 @@ func (b *budgets) spend(key budgetKey) {
 	}
 }
 
-// canAffordFailover reports whether the budget allows an attempt at another agent. A request that can
-// wait for a retry instead does without the attempt while the budget is reserved.
+// canAffordFailover reports whether the budget allows an attempt at another agent. If other calls
+// have reserved the budget, a request that can wait for a regular retry skips the failover instead
+// of waiting for it.
 func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	if isUnsent(err) || wasAbandoned(err) {
 		return true
@@ -113,7 +124,8 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	if !errors.Is(err, ErrUnavailable) || !s.waitsForCluster() {
 		return s.awaitBudget(ctx)
 	}
-	maxHold := leaderWait + time.Second // An agent without a leader has said so by then.
+	// An agent without a leader reports its error within this time.
+	maxHold := leaderWait + time.Second
 	if s.request.mayTakeLong() {
 		maxHold = time.Second
 	}
@@ -122,24 +134,27 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 }
 
 // canAffordRetry reports whether the budget allows a retry. A request that has outlasted an outage
-// gets one in any case, because the beginning of the outage may have used up the budget.
+// or an election always gets one, because failures at the start of the outage may have emptied the
+// budget.
 func (s *retrier) canAffordRetry(ctx context.Context) bool {
 	if wasAbandoned(s.outcome.err) {
 		return true
 	}
 	if !s.hadFreeRetry && s.monitor.hasRecovered(s.request) {
 		s.hadFreeRetry = true
-		s.retries-- // It may need one more, because a load balancer can take longer to recover.
+		// This retry does not count toward Config.Retries either. The request may need another one,
+		// because a load balancer can take longer to recover than the cluster.
+		s.retries--
 		return true
 	}
 	return s.awaitBudget(ctx)
 }
 
-// awaitBudget reports whether the budget allows another attempt. While other retries have reserved the
-// budget, it waits for their outcome.
+// awaitBudget reports whether the budget allows another attempt. While other retries have reserved
+// the budget, it waits for them to finish.
 //
-// After budgetWait, the call goes ahead if few retries have failed. Otherwise it gives up, unless it
-// may wait for the cluster and nobody has asked it to send fewer requests.
+// After budgetWait, the call goes ahead if most of the budget is left. Otherwise it gives up,
+// unless it is allowed to wait for the cluster and has not been rate limited.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
 	mayKeepWaiting := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
 	for ctx.Err() == nil {
@@ -161,7 +176,7 @@ func (s *retrier) awaitBudget(ctx context.Context) bool {
 	return false
 }
 
-// releaseBudget ends the request's reservation, if it has one.
+// releaseBudget releases the request's reservation in the retry budget, if it has one.
 func (s *retrier) releaseBudget() {
 	if s.release != nil {
 		s.release()

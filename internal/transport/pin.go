@@ -8,11 +8,12 @@ import (
 	"strings"
 )
 
-// This file handles requests that are about one particular agent: those that configure the agent,
-// and those about its own node. Any other agent would answer for itself, so such a request is pinned
-// to the first address and does not fail over.
+// This file handles requests that are about one particular agent, because they configure that agent
+// or concern its node. Any other agent would answer about itself. Such a request is therefore
+// "pinned" to the first address, which means that it goes only there and does not fail over.
 
-// pinToFirstAddress pins a request that is about one agent, unless its URL has already chosen one.
+// pinToFirstAddress pins the request to the first address if it is about one particular agent,
+// unless its URL has already selected an agent.
 func (s *retrier) pinToFirstAddress(ctx context.Context) error {
 	req := s.request
 	if !req.route.isForOwnNode && !req.route.configuresAgent || req.pinned != nil || !s.monitor.hasAlternatives {
@@ -29,13 +30,14 @@ func (s *retrier) pinToFirstAddress(ctx context.Context) error {
 	return nil
 }
 
-// lacksRole reports whether an agent has answered that it is not a server, or not a client.
+// lacksRole reports whether err means that the agent has the wrong role for the request: it is a
+// client where a server is needed, or the reverse.
 func lacksRole(err error) bool {
 	return errors.Is(err, ErrServerOnly) || errors.Is(err, ErrClientOnly)
 }
 
-// pinToNextAddress moves a request on from an agent that has answered that it lacks the role. It
-// reports whether there was another agent to move it to.
+// pinToNextAddress pins a request about one agent to the next address if the last agent had the
+// wrong role for it. It reports whether it did so.
 func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
 	req := s.request
 	if !req.isAboutOneAgent || !lacksRole(last.err) {
@@ -50,14 +52,14 @@ func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
 	return true
 }
 
-// nextAddress returns the first agent that is not in except, or nil if there is none. The addresses
-// that the program gave come in their order, followed by the discovered servers. It locks mu.
+// nextAddress returns the first agent that is not in except, or nil if there is none. It considers
+// the configured addresses in order, and then the discovered servers. It locks m.mu.
 func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent) *agent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	// The probe of the agent in use shows which servers the region has. If the context ends during
-	// the wait, the next attempt reports that.
+	// Wait for the probe of the agent in use, which discovers the region's servers. The error can
+	// be ignored, because the next attempt reports a context that has ended.
 	m.refreshAgentInUse()
 	_ = m.awaitProbe(ctx, req, m.inUse.Load())
 
@@ -70,11 +72,12 @@ func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent
 }
 
 // verifyPinned returns an error if a request about one agent must not be sent to the agent that it
-// is pinned to. It locks mu.
+// is pinned to. It locks m.mu.
 //
 // A discovered server has to show that it still belongs to the region, because its IP address may
-// have passed to another cluster. Any other address is only refused if it names the servers of
-// another region, so that a client agent which has lost all its servers can still be reached.
+// have been reassigned to another cluster. Any other address is rejected only if it reports the
+// servers of another region, so that a client agent that has lost all its servers remains
+// reachable.
 func (m *monitor) verifyPinned(ctx context.Context, req *request) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -95,7 +98,7 @@ func (m *monitor) verifyPinned(ctx context.Context, req *request) error {
 	return nil
 }
 
-// awaitProbe waits until the running probe of an agent has ended, or the agent seems to hang.
+// awaitProbe waits until an agent's running probe has ended, or until the agent appears to be hung.
 func (m *monitor) awaitProbe(ctx context.Context, req *request, agent *agent) error {
 	for agent.probe.isRunning && !agent.hasIgnoredProbe(hungAfter) {
 		if err := m.wait(ctx, req); err != nil {
@@ -105,7 +108,8 @@ func (m *monitor) awaitProbe(ctx context.Context, req *request, agent *agent) er
 	return nil
 }
 
-// withFailoverHint adds to the error of a request about one agent why no other agent was tried.
+// withFailoverHint adds a hint to the error of a request about one agent, which explains why no
+// other agent was tried.
 func withFailoverHint(err error) error {
 	const hint = "this call is about one agent and does not fail over; " +
 		"to address another agent, use Client.With and WithAddress, or a client with only that address"

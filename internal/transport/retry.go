@@ -11,8 +11,8 @@ import (
 	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
-// result is what came of an attempt. A response that reports a failure comes with an error that says what it means, and can still be read. After any other
-// error there is no response.
+// A result holds the response or the error of one attempt. For an error response, both are set: err
+// classifies the response, and the body can still be read. For any other error, res is nil.
 type result struct {
 	agent *agent
 	res   *http.Response
@@ -20,39 +20,59 @@ type result struct {
 	took  time.Duration
 }
 
-// retrier is the state of the retry loop for one request.
+// A retrier holds the state of the retry loop for one request.
 //
-// A round begins at the agent in use. If the request fails there, each of the other agents gets it once. A retry is the next round, after a backoff.
+// The loop works in rounds. A round starts at the agent in use, and if the request fails there, it
+// is tried once at each other suitable agent. Every further round follows a backoff, and counts as
+// one of Config.Retries.
 type retrier struct {
 	*Transport
-	request     *request
-	retries     int    // how many of Config.Retries it has used or waited out
-	previousErr error  // why the round before has failed
-	outcome     result // what the caller gets if nothing is sent any more
+	request *request
 
-	hadFreeRetry    bool // whether it has had the retry that needs no budget
+	// retries counts how many of Config.Retries have been used, either for a round or for waiting
+	// during an outage.
+	retries int
+
+	// previousErr is the error with which the previous round failed.
+	previousErr error
+
+	// outcome is the result that the caller receives if no further attempt is made.
+	outcome result
+
+	// hadFreeRetry is set once the request has used the retry that it gets without budget after an
+	// outage.
+	hadFreeRetry bool
+
 	waitedForBudget time.Duration
-	release         func() // ends the reservation of its next attempt; nil without one
 
-	tried  []*agent       // the agents at which it has failed in this round
-	errors failoverErrors // why, beginning with the agent in use
+	// release releases the budget that is reserved for the next attempt. It is nil if there is no
+	// reservation.
+	release func()
 
-	// withoutRole lists the agents that lack the role for a request about one agent.
+	// tried lists the agents at which the request has failed in this round. errors holds their
+	// errors, starting with the error of the agent in use.
+	tried  []*agent
+	errors failoverErrors
+
+	// withoutRole lists the agents that have rejected a pinned request because they have the wrong
+	// role.
 	withoutRole []*agent
 }
 
-// send sends a request until it has succeeded, may not be sent again, or there is no time left for that.
+// send runs the retry loop. It returns when the request has succeeded, must not be sent again, or
+// has run out of retries or time.
 func (t *Transport) send(ctx context.Context, req *request) result {
 	retry := retrier{Transport: t, request: req}
 	if err := retry.prepare(ctx); err != nil {
 		return result{err: err}
 	}
-	var next *agent // nil stands for the agent in use
+	// next is the agent for the next attempt. If it is nil, the monitor picks one.
+	var next *agent
 	for {
 		last := retry.try(ctx, next)
 
-		// Every way to another attempt leads through this switch, so no other code has to ask whether
-		// that is safe.
+		// Every path to another attempt goes through this switch. Its first case stops any request
+		// that is unsafe to repeat, so no other code has to check that.
 		switch {
 		case last.err == nil, ctx.Err() != nil, req.body.isSpent(), req.mayHaveActed && req.repeat == never:
 			retry.setOutcome(last)
@@ -76,7 +96,8 @@ func (t *Transport) send(ctx context.Context, req *request) result {
 	}
 }
 
-// prepare returns when the request can be sent for the first time.
+// prepare does the work that precedes the first attempt. It reads the job in the body, pins a
+// request about one agent, and holds back a write during an outage.
 func (s *retrier) prepare(ctx context.Context) error {
 	if s.conns.lifetime.Err() != nil {
 		return ErrClosed
@@ -90,7 +111,8 @@ func (s *retrier) prepare(ctx context.Context) error {
 	return s.holdBack(ctx)
 }
 
-// try makes one attempt, and tells the monitor what came of it.
+// try makes one attempt, reports the result to the monitor, and charges a failed retry to the
+// budget. If to is nil, the monitor picks the agent.
 func (s *retrier) try(ctx context.Context, to *agent) result {
 	defer s.releaseBudget()
 	req := s.request
@@ -113,50 +135,58 @@ func (s *retrier) try(ctx context.Context, to *agent) result {
 		req.pinned = to
 	}
 	if last.took > 2*leaderWait && wasCutOff(last) {
-		req.shortenWait(last.took / 3) // A proxy may end every request that is idle for so long.
+		// A proxy may cut off every request that is idle for this long, so make a blocking query
+		// return sooner.
+		req.shortenWait(last.took / 3)
 	}
 	return last
 }
 
-// report tells the monitor what a request has met at an agent since it began to wait for it.
+// report passes the result of an attempt to the monitor. began is the time at which the request
+// started to wait for the agent.
 func (s *retrier) report(ctx context.Context, last result, began time.Time) {
 	if ctx.Err() != nil {
 		s.monitor.reportTimeout(s.request, last.agent, began)
 	}
 	switch {
-	case ctx.Err() != nil && isUnsent(last.err): // It may only have waited behind other requests.
+	case ctx.Err() != nil && isUnsent(last.err):
+		// The request may just have been queued behind others, which is not the agent's fault.
 	case last.res != nil && isProxyNotFound(last.err) && !s.request.mayHaveWritten():
-		// shouldResend finds out whether it is a failure.
+		// shouldResend reports this 404 later, if it turns out to be a failure.
 	default:
 		s.monitor.report(s.request, last)
 	}
 }
 
-// isWasted reports whether an attempt has reached an agent and failed there. It has not failed if
-// Nomad has answered it, or if the monitor has ended it because there is a better way now.
+// countsAsFailure reports whether an attempt's error is charged to the retry budget. That requires
+// that the attempt reached an agent and failed there. "Not found" and conflicts are regular
+// answers, and an attempt that the monitor canceled does not count either.
 func countsAsFailure(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
 	return err != nil && !isUnsent(err) && !is(ErrNotFound) && !is(ErrConflict) && !wasAbandoned(err)
 }
 
-// wasAbandoned reports whether the monitor has ended an attempt, because another agent is in use or
-// there is a new leader. Such an attempt might have succeeded, so sending it again needs no budget.
+// wasAbandoned reports whether the monitor canceled an attempt because the agent in use or the
+// leader changed. Such an attempt might have succeeded, so repeating it needs no budget.
 func wasAbandoned(err error) bool {
 	return errors.Is(err, errAgentSwitched) || errors.Is(err, errNewLeader)
 }
 
-// wasCutOff reports whether an attempt has ended in the way in which proxies end idle requests.
+// wasCutOff reports whether an attempt ended with a closed connection or a 504, which is how
+// proxies end idle requests.
 func wasCutOff(last result) bool {
 	return agentconn.IsLost(last.err) || last.res != nil && last.res.StatusCode == http.StatusGatewayTimeout
 }
 
-// setOutcome replaces what the caller gets.
+// setOutcome sets the result that the caller will receive, and closes the response that it
+// replaces.
 func (s *retrier) setOutcome(last result) {
 	closeBody(s.outcome.res)
 	s.outcome = last
 }
 
-// finish returns what the caller gets.
+// finish returns the final result of the request. It adds the previous round's error if the context
+// has ended, and a hint if a request about one agent could not fail over.
 func (s *retrier) finish(ctx context.Context) result {
 	s.request.agent = s.outcome.agent
 	if s.outcome.res == nil && ctx.Err() != nil && s.previousErr != nil {
@@ -168,8 +198,9 @@ func (s *retrier) finish(ctx context.Context) result {
 	return s.outcome
 }
 
-// shouldResend reports whether the agent has refused the request for a reason that does not hold for a second try: the request's token has been renewed, or
-// a 404 may have come from a proxy that had no route for a moment.
+// shouldResend reports whether the request should go to the same agent again immediately. That is
+// the case if its token was rejected and has since been renewed, or if a 404 may have come from a
+// proxy that briefly had no route to Nomad.
 func (s *retrier) shouldResend(ctx context.Context, last result) bool {
 	req := s.request
 	if last.res == nil {
@@ -185,13 +216,15 @@ func (s *retrier) shouldResend(ctx context.Context, last result) bool {
 	return errors.Is(last.err, ErrPermissionDenied) && req.hasOutdatedToken(ctx, s.conns)
 }
 
-// hasRoute reports whether a proxy that has responded with 404 forwards a probe to Nomad. It does not
-// wait while an agent without a leader holds that probe. A call that fails fast is over by then.
+// hasRoute reports whether a proxy that has just responded with 404 forwards a probe to Nomad. It
+// waits at most routeWait, which is less than an agent without a leader would hold the probe. If
+// that time runs out, a call that fails fast gets no more retries.
 func (s *retrier) hasRoute(ctx context.Context, last result) bool {
 	req := s.request
 	ctx, cancel := context.WithTimeout(ctx, routeWait)
 	defer cancel()
-	if req.pinned != nil { // The monitor would probe the agent in use instead.
+	if req.pinned != nil {
+		// Probe the pinned agent directly, because the monitor would probe the agent in use.
 		err := newAttempt(ctx, req.newProbe(leaderPath, stale), req.pinned).fetch(s.conns, nil)
 		return err == nil || isFromNomad(err)
 	}
@@ -199,30 +232,36 @@ func (s *retrier) hasRoute(ctx context.Context, last result) bool {
 	if ctx.Err() != nil && req.failsFast {
 		s.retries = req.config.Retries
 	}
-	return err == nil && last.agent == s.monitor.inUse.Load() // The probe goes to that agent.
+	// The probe went to the agent in use, so it says nothing about the route to any other agent.
+	return err == nil && last.agent == s.monitor.inUse.Load()
 }
 
-// mayHaveWritten reports whether the request is a write that may have been applied, and that cannot
-// simply be sent again.
+// mayHaveWritten reports whether the request is a write that may have been applied and is not safe
+// to repeat immediately.
 func (r *request) mayHaveWritten() bool { return r.mayHaveActed && r.repeat != always }
 
-// needsPause reports whether the request may be sent again only when its last attempt has ended.
+// needsPause reports whether the request may be repeated only after a pause, because the server may
+// still be processing an earlier attempt.
 func (r *request) needsPause() bool { return r.mayHaveActed && r.repeat == afterPause }
 
-// mayFailOver reports whether another agent may get a request after an error, and might do better.
+// mayFailOver reports whether a request that failed with err may go to another agent, and might
+// succeed there.
 func (r *request) mayFailOver(err error) bool {
 	switch {
 	case r.pinned != nil:
 		return false
 	case errors.Is(err, ErrUnavailable), isUnsent(err), lacksRole(err):
 		return true
-	case r.route.isEvents: // Agents do not say why an event stream does not begin.
+	case r.route.isEvents:
+		// Agents give no reason when an event stream fails to start, so another agent is worth a
+		// try.
 		return true
 	}
-	return errors.Is(err, ErrPermissionDenied) && r.token+r.callerToken != "" // A server that has just started does not know the tokens yet.
+	// A server that has just started rejects valid tokens until it has replayed its log.
+	return errors.Is(err, ErrPermissionDenied) && r.token+r.callerToken != ""
 }
 
-// mayRetry reports whether a request may be sent again after a backoff, and might succeed then.
+// mayRetry reports whether a request that failed with err might succeed after a backoff.
 func (r *request) mayRetry(err error) bool {
 	switch {
 	case errors.Is(err, ErrUnavailable):
@@ -230,10 +269,12 @@ func (r *request) mayRetry(err error) bool {
 	case errors.Is(err, ErrPermissionDenied):
 		return r.config.Token.hasChanged(r.token)
 	}
-	return isCertificate(err) && r.config.HasCertFiles // They may be being replaced right now.
+	// The certificate files may be in the middle of a rotation.
+	return isCertificate(err) && r.config.HasCertFiles
 }
 
-// failOver notes a failure, and returns the agent that gets the request next in this round, if any.
+// failOver records a failed attempt, and returns the next agent to try in this round. It returns
+// nil if the round is over.
 func (s *retrier) failOver(ctx context.Context, last result) *agent {
 	req := s.request
 	if !s.monitor.hasAlternatives || !req.mayFailOver(last.err) {
@@ -250,7 +291,8 @@ func (s *retrier) failOver(ctx context.Context, last result) *agent {
 	}
 	s.tried = append(s.tried, last.agent)
 
-	// The budget comes second, because a reservation would run out while pickOther waits for probes.
+	// Pick the agent before reserving budget, because a reservation could expire while pickOther
+	// waits for probes.
 	next, reasons := s.monitor.pickOther(ctx, req, s.tried)
 	if next != nil && s.canAffordFailover(ctx, last.err) {
 		return next
@@ -263,8 +305,9 @@ func (s *retrier) failOver(ctx context.Context, last result) *agent {
 	return nil
 }
 
-// whileOthersAreDown makes an agent's refusal for its role a temporary failure, because an agent with
-// the right role may be among those that cannot be reached. It returns any other error as it is.
+// asTemporaryRoleError makes an error about the agent's role match ErrUnavailable. It is used when
+// other agents are unreachable, because one of them may have the right role. Any other error is
+// returned unchanged.
 func asTemporaryRoleError(err error) error {
 	response, ok := err.(*StatusError)
 	if !ok || !lacksRole(err) {
@@ -276,7 +319,8 @@ func asTemporaryRoleError(err error) error {
 	return &temporary
 }
 
-// awaitRetry ends a round that has failed. It reports whether there is another one, and waits until that can begin.
+// awaitRetry is called when a round has failed. It reports whether the request gets another round,
+// and if so, waits until that round can begin.
 func (s *retrier) awaitRetry(ctx context.Context) bool {
 	req := s.request
 	failed := s.outcome

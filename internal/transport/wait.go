@@ -16,14 +16,18 @@ const (
 	firstBackoff = 100 * time.Millisecond
 	maxBackoff   = 2 * time.Second
 
-	// routeWait is how long a request waits for the probe that shows whether a 404 is Nomad's.
+	// routeWait limits how long a request waits for the probe that shows whether a 404 came from
+	// Nomad or from a proxy.
 	routeWait = 2 * time.Second
 
-	// leaderWait is how long a server holds a request while there is no leader. It goes on doing so when the connection has been lost.
+	// leaderWait is how long a server holds a request while there is no leader. The server keeps
+	// holding the request even if the connection is lost.
 	leaderWait = 5 * time.Second
 )
 
-// waitingContext returns the context in which the request waits. It ends a little before the call does, so that the error can say what has failed.
+// waitingContext returns the context to use for waits between attempts. It ends when the Client is
+// closed, or slightly before the request's deadline, so that the call can return the actual failure
+// instead of a timeout.
 func (s *retrier) waitingContext(ctx context.Context) (context.Context, func()) {
 	waiting, cancel := context.WithDeadline(ctx, s.request.deadline.Add(-10*time.Millisecond))
 	stop := context.AfterFunc(s.conns.lifetime, cancel)
@@ -33,7 +37,7 @@ func (s *retrier) waitingContext(ctx context.Context) (context.Context, func()) 
 	}
 }
 
-// interruption returns an error if the program has ended the call or closed the Client.
+// interruption returns an error if the call's context has ended or the Client has been closed.
 func (s *retrier) interruption(ctx context.Context) error {
 	if ctx.Err() == nil && s.conns.lifetime.Err() != nil {
 		return ErrClosed
@@ -41,7 +45,8 @@ func (s *retrier) interruption(ctx context.Context) error {
 	return Cause(ctx)
 }
 
-// backOff pauses before a retry. It returns false if the request has no retry or no time left.
+// backOff pauses before a retry. It returns false if the request has no retries left, or cannot
+// wait long enough.
 func (s *retrier) backOff(ctx context.Context) bool {
 	req := s.request
 	pause, ok := s.pause()
@@ -53,7 +58,8 @@ func (s *retrier) backOff(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// pause returns how long to pause before the next retry, or false if the request must not wait that long.
+// pause returns the backoff before the next retry. The second result is false if the request should
+// fail instead of waiting.
 func (s *retrier) pause() (time.Duration, bool) {
 	req := s.request
 	failed := s.outcome
@@ -61,48 +67,57 @@ func (s *retrier) pause() (time.Duration, bool) {
 		return 0, false
 	}
 	pause := min(firstBackoff<<min(s.retries, 10), maxBackoff)
-	pause = time.Duration(float64(pause) * (.5 + rand.Float64())) // The jitter keeps many clients from coming back at once.
+	// Add jitter, so that many clients do not all retry at the same moment.
+	pause = time.Duration(float64(pause) * (.5 + rand.Float64()))
 	if response, ok := errors.AsType[*StatusError](failed.err); ok {
 		if req.isUrgent {
 			return pause, response.retryAfter <= pause
 		}
 		pause = max(pause, response.retryAfter)
-		if req.hasMissedNode(response) { // No probe shows when the node is back.
+		if req.hasMissedNode(response) {
+			// No probe can show when the node has reconnected, so use the longest backoff.
 			pause = max(pause, maxBackoff-failed.took)
 		}
 	}
 	if req.needsPause() {
-		pause = max(pause, leaderWait) // The attempt before has ended by then.
+		// After leaderWait, the server can no longer be holding the previous attempt.
+		pause = max(pause, leaderWait)
 	}
 	return pause, true
 }
 
-// hasMissedNode reports whether a temporary failure means that the servers cannot reach the node that
-// a request is for. After its server has died, a node takes some seconds to connect to another one.
+// hasMissedNode reports whether a temporary failure means that the servers cannot reach the node
+// that the request is for. When a node's server dies, the node needs a few seconds to connect to
+// another one.
 func (r *request) hasMissedNode(response *StatusError) bool {
 	isForNode := strings.HasPrefix(r.path, nodePrefix) || r.query.Has("node_id")
 	return isForNode && response.StatusCode == http.StatusInternalServerError ||
 		strings.Contains(response.Message, "No path to node")
 }
 
-// hasWaited reports whether the agent or the connection pool has already waited for the end of a failure.
+// hasWaited reports whether the agent or the connection pool already waited for recovery before it
+// returned err.
 func hasWaited(err error) bool {
 	return errors.Is(err, ErrNoLeader) || errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse)
 }
 
-// waitsForCluster reports whether the request waits through an outage.
+// waitsForCluster reports whether the request waits for the end of an outage instead of failing.
+// Requests that are pinned to one agent never do.
 func (s *retrier) waitsForCluster() bool {
 	return s.request.pinned == nil && s.monitor.mayWait(s.request)
 }
 
-// isHeldBack reports whether the request is a write whose outcome would become unknown if it were sent during an outage.
+// isHeldBack reports whether the request is a write that should be held back during an outage,
+// because sending it would probably leave its outcome unknown.
 func (r *request) isHeldBack() bool { return r.repeat != always && r.needsLeader() }
 
-// outageWait returns how long retry number n waits for the end of an outage: 2 s, 4 s, and then 8 s each.
+// outageWait returns how long the given retry waits for an outage to end: 2 s for the first, 4 s
+// for the second, and 8 s for each later one.
 func outageWait(retry int) time.Duration { return time.Second << min(retry, 3) }
 
-// awaitEndOfOutage waits for the end of an outage, and reports whether the request is sent again.
-// If the outage lasts, a request that is not held back gets one more attempt.
+// awaitEndOfOutage waits for an outage to end, and reports whether the request should be sent
+// again. If the outage outlasts the request's retries, the request gets one last attempt, unless it
+// is a write whose outcome could become unknown.
 func (s *retrier) awaitEndOfOutage(ctx context.Context) bool {
 	if !s.waitsForCluster() || !errors.Is(s.outcome.err, ErrUnavailable) {
 		return true
@@ -111,8 +126,9 @@ func (s *retrier) awaitEndOfOutage(ctx context.Context) bool {
 	return ctx.Err() == nil && (outage == nil || !s.request.isHeldBack())
 }
 
-// waitOut waits until an outage is over or the request has no retries left, because each further wait
-// uses up one of them. It returns what has failed last, or nil if there is no outage any more.
+// waitOut waits until the outage is over, ctx ends, or the request has no retries left. Each period
+// of waiting after the first uses up one retry. It returns nil if the outage is over, and otherwise
+// the most recent failure.
 func (s *retrier) waitOut(ctx context.Context) error {
 	for {
 		outage := s.monitor.awaitLeader(ctx, s.request, outageWait(s.retries))
@@ -123,8 +139,9 @@ func (s *retrier) waitOut(ctx context.Context) error {
 	}
 }
 
-// holdBack makes a new write wait for the end of an outage, as long as all of its retries would. After that it is sent anyway: it may be what brings the
-// cluster back.
+// holdBack delays the first attempt of a write during an outage, for at most as long as all of its
+// retries would wait. If the request still has time after that, the write is sent anyway, because
+// it may be the one that repairs the cluster.
 func (s *retrier) holdBack(ctx context.Context) error {
 	req := s.request
 	if !req.isHeldBack() || !s.waitsForCluster() || !s.monitor.suspectsOutage(req) {
@@ -134,14 +151,17 @@ func (s *retrier) holdBack(ctx context.Context) error {
 	defer cancel()
 	s.retries++
 	if outage := s.waitOut(waiting); outage == nil {
-		s.retries-- // The last wait has led to the first attempt, and not to a retry.
+		// The last wait leads to the first attempt, so it does not count as a retry.
+		s.retries--
 	} else if waiting.Err() != nil || s.interruption(ctx) != nil {
 		return cmp.Or(s.interruption(ctx), notSent(outage))
 	}
 	return nil
 }
 
-// notSent is the error of a write that was held back until its time was over. It has the meanings of the probe's error, but is no response.
+// notSent returns the error for a write that was held back until its deadline. The error matches
+// ErrUnavailable, and also ErrNoLeader if outage does. It does not wrap outage, which could be
+// mistaken for a response to the write.
 func notSent(outage error) error {
 	kind := ErrUnavailable
 	if errors.Is(outage, ErrNoLeader) {
