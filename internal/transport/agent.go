@@ -10,42 +10,84 @@ import (
 	"time"
 )
 
-// agent is an address to which requests can go, with what is known about it.
+// An agent holds the address of a Nomad agent, and what the Client has learned about it.
 type agent struct {
 	url *url.URL
 
-	hasMark         atomic.Bool  // a response has had Nomad's mark
-	hasSucceeded    atomic.Bool  // a response has had the status 200; it only matters while hasMark is false
-	hasLeaderHeader atomic.Bool  // a response has had X-Nomad-KnownLeader, which fake agents for the official client send too
-	respondedAt     atomic.Int64 // when it has last responded, in nanoseconds since epoch
-	stoppingAt      atomic.Int64 // like heardAt, when it was last seen shutting down; 0 if it has ended since
-	failedDials     atomic.Int64 // how often no connection to it could be made
+	// hasMark is set once a response from this address has carried Nomad's mark, the Vary header
+	// that distinguishes an agent's responses from a proxy's.
+	hasMark atomic.Bool
 
-	// These are guarded by monitor.mu.
-	probe         probe
-	status        status
-	servedAt      time.Time // when a request has last succeeded
-	timedOutAt    time.Time // when the last call that timed out there had begun to wait
-	notFoundAt    time.Time // when its last probe has ended, if that got the status 404
-	hasFailed     bool      // a request has failed since the last probe began
-	seemsDown     bool      // the last failure was not a response of the agent itself
-	isDiscovered  bool      // its address is that of a server in Raft, and can belong to anybody when that server has been replaced
-	isBehindProxy bool      // it refuses probes without the Client's password or headers
+	// hasSucceeded is set once a response has had status 200. It is maintained only while hasMark
+	// is false.
+	hasSucceeded atomic.Bool
+
+	// hasLeaderHeader is set once a response has included X-Nomad-KnownLeader. Fake agents in tests
+	// of the official client send that header too. It is maintained only while hasMark is false.
+	hasLeaderHeader atomic.Bool
+
+	// respondedAt is the time of the agent's last response, stored as a duration since epoch.
+	respondedAt atomic.Int64
+
+	// stoppingAt is the time at which the agent was last seen shutting down, stored as a duration
+	// since epoch. A failed dial resets it to 0, because it shows that the agent has exited.
+	stoppingAt atomic.Int64
+
+	// failedDials counts the failed attempts to connect to the agent.
+	failedDials atomic.Int64
+
+	// The remaining fields are guarded by monitor.mu.
+	probe  probe
+	status status
+
+	// servedAt is the time at which a request last succeeded at this agent.
+	servedAt time.Time
+
+	// timedOutAt records the last call that timed out at this agent. It holds the time at which
+	// that call started to wait.
+	timedOutAt time.Time
+
+	// notFoundAt is the time at which the last probe ended, if the response had status 404.
+	// Otherwise it is zero.
+	notFoundAt time.Time
+
+	// hasFailed is set if a request has failed since the last probe began.
+	hasFailed bool
+
+	// seemsDown is set if the last failure was neither a response from Nomad nor a rate limit.
+	seemsDown bool
+
+	// isDiscovered is set if the address was found in the list of Raft peers. Once that server has
+	// been replaced, the address may belong to any other machine.
+	isDiscovered bool
+
+	// isBehindProxy is set if probes are refused unless they carry the Client's password or
+	// headers.
+	isBehindProxy bool
 }
 
-// epoch lets agent.heardAt use the monotonic clock.
+// epoch is the base of the times that an agent stores as integers. Measuring from it keeps them on
+// the monotonic clock.
 var epoch = time.Now()
 
-// status is what an agent says about its region.
+// A status holds what an agent reported about its region in response to a probe.
 type status struct {
-	leader        string   // empty if it sees none
-	servers       []string // none if it has not joined yet
-	serversErr    error
-	isInRegion    bool // it names the same leader for its own region as for the one that the options name
-	refusesProbes bool // without the Client's password or headers
+	// leader is the Raft address of the leader, or "" if the agent sees no leader.
+	leader string
+
+	// servers lists the Raft peers. It is empty if the agent has not joined a cluster yet.
+	servers    []string
+	serversErr error
+
+	// isInRegion is set if the agent reports the same leader for its own region as for the region
+	// that the Client's options name.
+	isInRegion bool
+
+	// refusesProbes is set if a probe without the Client's password and headers was refused.
+	refusesProbes bool
 }
 
-// noteResponse notes that the agent has responded.
+// noteResponse records when the agent responded, and whether the response looks like Nomad's.
 func (a *agent) noteResponse(res *http.Response) {
 	header := res.Header
 	a.respondedAt.Store(int64(time.Since(epoch)))
@@ -56,14 +98,15 @@ func (a *agent) noteResponse(res *http.Response) {
 	}
 }
 
-// noteFailure notes that a request has failed at the agent. An agent that reports a failure, or that
-// limits requests, is itself still there.
+// noteFailure records that a request has failed at the agent. An error response from Nomad or a
+// rate limit shows that the agent is still running, so neither makes it seem down.
 func (a *agent) noteFailure(err error) {
 	a.hasFailed = true
 	a.seemsDown = !isFromNomad(err) && !errors.Is(err, ErrTooManyRequests)
 }
 
-// silence returns how long the agent has been silent since a time.
+// silence returns how long the agent has gone without responding, counting from since at the
+// earliest.
 func (a *agent) silence(since, now time.Time) time.Duration {
 	respondedAt := a.respondedAt.Load()
 	if respondedAt == 0 {
@@ -72,20 +115,22 @@ func (a *agent) silence(since, now time.Time) time.Duration {
 	return min(now.Sub(since), now.Sub(epoch)-time.Duration(respondedAt))
 }
 
-// patience returns how long a response of the agent can take before it is late. That grows with the
-// distance to the agent, which its last probe has shown. The distance is rounded down, because a
-// millisecond more would make the monitor notice a whole tick later.
+// lateThreshold returns how long a response from the agent may take before it counts as late. The
+// threshold grows with the agent's latency, as measured by the last probe. The latency is rounded
+// down, because one extra millisecond could delay the monitor's reaction by a whole tick.
 func (a *agent) lateThreshold() time.Duration {
 	return min(lateAfter+a.lastProbeTime().Truncate(sharedProbeWindow), longTick)
 }
 
-// isSuspect reports whether a call has timed out at the agent, which has been silent ever since.
+// isSuspect reports whether a call has timed out at the agent, and the agent has not responded to
+// anything since that call started.
 func (a *agent) isSuspect() bool {
 	now := time.Now()
 	return !a.timedOutAt.IsZero() && a.silence(a.timedOutAt, now) == now.Sub(a.timedOutAt)
 }
 
-// lastProbeTime returns how long the last probe has taken, or 0 if there was none or it got no response.
+// lastProbeTime returns how long the last probe took. It returns 0 if no probe has ended yet, or if
+// the last one got no response.
 func (a *agent) lastProbeTime() time.Duration {
 	if a.probe.gotNoResponse() {
 		return 0
@@ -93,7 +138,8 @@ func (a *agent) lastProbeTime() time.Duration {
 	return a.probe.ended.Sub(a.probe.resultBegan)
 }
 
-// probeTime returns how long the agent should take at most to respond to a probe, judging by the last one.
+// expectedProbeTime returns the time within which the agent should answer a probe, based on the
+// duration of the last one.
 func (a *agent) expectedProbeTime() time.Duration {
 	if a.probe.gotNoResponse() {
 		return 0
@@ -101,9 +147,10 @@ func (a *agent) expectedProbeTime() time.Duration {
 	return min(sharedProbeWindow+2*a.lastProbeTime(), a.lateThreshold())
 }
 
-// isServing reports whether a request can go to the agent without waiting for a probe that is under
-// way. The agent must have served another request recently, and the probe must not be late. A request
-// that would have no time left after the probe trusts an address of the program for longer.
+// isServing reports whether a request can be sent to the agent without waiting for the result of a
+// running probe. That requires that the probe is not overdue, and that the agent has served a
+// request recently. The second condition is waived if the program configured the address and the
+// request is too close to its deadline to wait.
 func (a *agent) isServing(req *request) bool {
 	if a.isSuspect() || a.hasIgnoredProbe(a.expectedProbeTime()) {
 		return false
@@ -112,12 +159,15 @@ func (a *agent) isServing(req *request) bool {
 	return isShortOfTime || time.Since(a.servedAt) <= probeInterval
 }
 
-// keepsProbeWaiting reports whether the agent has been silent for some time while it is probed.
+// hasIgnoredProbe reports whether a probe is running, and the agent has been silent for at least
+// the given time since it began.
 func (a *agent) hasIgnoredProbe(duration time.Duration) bool {
 	return a.probe.isRunning && a.silence(a.probe.began, time.Now()) >= duration
 }
 
-// probeAgent asks an agent for its leader and its servers, unless its result is younger than maxAge. That requires no token and no leader.
+// probeAgent starts a probe that asks an agent for its leader and its Raft peers, unless a probe is
+// running or the last result is younger than maxAge. These queries work without a token and without
+// a leader.
 func (m *monitor) probeAgent(agent *agent, maxAge time.Duration) {
 	if !agent.probe.isDue(maxAge) {
 		return
@@ -163,8 +213,9 @@ func (m *monitor) probeAgent(agent *agent, maxAge time.Duration) {
 	})
 }
 
-// checkForRefusal warns if a proxy refuses the probes of an agent. A proxy without a healthy server
-// also responds with 404, so that status counts only if a request got through between two of them.
+// checkForRefusal logs a warning if a proxy refuses the probes of an agent. A proxy also responds
+// with 404 when it has no healthy server, so that status counts as a refusal only if a request
+// succeeded between two probes that got it.
 func (m *monitor) checkForRefusal(agent *agent) {
 	err := agent.probe.err
 	servedBetween := !agent.notFoundAt.IsZero() && agent.servedAt.After(agent.notFoundAt)
@@ -177,7 +228,7 @@ func (m *monitor) checkForRefusal(agent *agent) {
 	}
 }
 
-// hasIPOf reports whether the agent has the IP address of a server in Raft.
+// hasIPOf reports whether the agent's host is the IP address in server, which is a Raft address.
 func (a *agent) hasIPOf(server string) bool { return ipOf(server) == a.url.Hostname() }
 
 // isLoopback reports whether the agent has a loopback address.
@@ -186,14 +237,16 @@ func (a *agent) isLoopback() bool {
 	return err == nil && ip.IsLoopback()
 }
 
-// query asks an agent what it knows by itself about a region, by default its own. It is called without mu.
+// query sends a stale read to an agent, so that no leader is needed to answer it. An empty region
+// means the agent's own. The caller must not hold m.mu.
 func (m *monitor) query(to *agent, config *Config, path, region string, out any) error {
 	probe := newProbe(config, path, stale)
 	probe.region = region
 	return m.fetch(to, probe, out)
 }
 
-// fetch sends a probe to an agent once. It is called without mu.
+// fetch sends a probe to the given agent once, and decodes the response into out. The caller must
+// not hold m.mu.
 func (m *monitor) fetch(to *agent, probe *request, out any) error {
 	ctx, cancel := WithTimeout(m.conns.lifetime, probeTimeout)
 	defer cancel()

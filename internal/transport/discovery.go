@@ -9,10 +9,13 @@ import (
 	"strconv"
 )
 
-// maxDiscovered is how many servers are discovered. A region has up to seven that vote.
+// maxDiscovered limits the number of discovered servers. A region normally has at most seven
+// voters.
 const maxDiscovered = 32
 
-// agentsOf returns the agents of the servers in Raft. Their addresses are like that of the first known agent. A server that is known already stays the same agent.
+// agentsOf returns an agent for each of the given Raft addresses. New agents use the scheme of the
+// first known agent and, unless d.Port is set, its port. If a server is already among the known
+// agents, that agent is reused so that it keeps its state.
 func (d *Discovery) agentsOf(servers []string, known []*agent) []*agent {
 	first := known[0].url
 	port := cmp.Or(first.Port(), map[string]string{"http": "80", "https": "443"}[first.Scheme])
@@ -35,7 +38,7 @@ func (d *Discovery) agentsOf(servers []string, known []*agent) []*agent {
 	return agents
 }
 
-// ipOf returns the IP address of a server in Raft, or "" if it has none.
+// ipOf returns the IP address in a Raft address, or "" if server is not of the form ip:port.
 func ipOf(server string) string {
 	address, err := netip.ParseAddrPort(server)
 	if err != nil {

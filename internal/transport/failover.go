@@ -9,37 +9,43 @@ import (
 )
 
 const (
-	// probeInterval is how long the agent in use gets requests without another probe. Servers take longer to list others as failed.
+	// probeInterval is how long the agent in use receives requests before it is probed again. It is
+	// shorter than the time that an isolated server takes to list the other servers as failed.
 	probeInterval = 10 * time.Second
 
-	// hungAfter is how long an agent can be silent while it is probed before it is taken to hang.
+	// hungAfter is how long an agent may stay silent during a probe before it is considered hung.
 	hungAfter = 1500 * time.Millisecond
 
-	// headStart is how long another agent must have responded before a silent one is left. After a
-	// pause in the program's own network, all agents respond again at about the same time.
+	// headStart is how long the monitor waits after another agent has responded before it switches
+	// away from a silent one. This avoids a needless switch after a pause in the program's own
+	// network, when all agents start to respond again at about the same time.
 	headStart = 500 * time.Millisecond
 
-	// electionGrace is how long the agent in use may see no leader while others do. After an election, not all servers know the leader at the same time.
+	// electionGrace is how long the agent in use may report no leader while other agents report
+	// one. Servers do not all learn the result of an election at the same time.
 	electionGrace = 3 * time.Second
 
-	// recent is how long the probe result of another agent than the one in use is good for.
+	// maxResultAge is how long a probe result stays valid when the monitor needs current
+	// information, for example to choose another agent.
 	maxResultAge = time.Second
 
-	// sameMoment is the time within which the requests that fail share one probe.
+	// sharedProbeWindow is the period within which failing requests share a single probe.
 	sharedProbeWindow = 50 * time.Millisecond
 )
 
-// rank says how useful an agent is. A higher one is better.
+// A rank says how useful an agent is. Higher ranks are better.
 type rank int
 
 const (
-	unusable rank = iota // it does not respond, or has not shown that it belongs to the region
+	// An unusable agent does not respond, or has not shown that it belongs to the region.
+	unusable rank = iota
 	leaderless
 	seesLeader
 )
 
-// neededRank returns the lowest rank of an agent that can serve the request. A stream or a blocking
-// query needs a leader in any case, because an agent without one has no news.
+// neededRank returns the lowest rank that an agent must have to serve the request. Streams and
+// blocking queries always need an agent that sees a leader, because other agents receive no
+// updates.
 func (r *request) neededRank() rank {
 	if r.needsLeader() || r.mayTakeLong() {
 		return seesLeader
@@ -47,7 +53,8 @@ func (r *request) neededRank() rank {
 	return leaderless
 }
 
-// rankOf returns how useful an agent is, and why it is not better.
+// rankOf returns an agent's rank according to its last probe. For any rank below seesLeader, the
+// error gives the reason.
 func (m *monitor) rankOf(agent *agent) (rank, error) {
 	isInUse := agent == m.inUse.Load()
 	if agent.hasIgnoredProbe(hungAfter) {
@@ -63,15 +70,18 @@ func (m *monitor) rankOf(agent *agent) (rank, error) {
 		return leaderless, newRequestError("nomad: "+agent.url.String()+" sees no leader", ErrNoLeader)
 	case errors.Is(err, ErrNoLeader):
 		return leaderless, err
-	case isInUse && (errors.Is(err, ErrTooManyRequests) || lacksPassword(err)): // Only the probe did not get through.
+	case isInUse && (errors.Is(err, ErrTooManyRequests) || lacksPassword(err)):
+		// The probe was rate limited or lacked a password, which says nothing about the agent's
+		// health.
 		return seesLeader, nil
 	default:
 		return unusable, err
 	}
 }
 
-// pick returns the agent that gets a request first. While it is open whether the agent in use stays so, it waits. An error says why the agent did not get the
-// request. Requests call it.
+// pick returns the agent that a request should try first. It waits while the monitor is deciding
+// whether to switch agents. If it returns an error, the request must not be sent to the returned
+// agent. It locks m.mu.
 func (m *monitor) pick(ctx context.Context, req *request) (*agent, error) {
 	if req.isAboutOneAgent {
 		return req.pinned, m.verifyPinned(ctx, req)
@@ -109,8 +119,9 @@ func (m *monitor) pick(ctx context.Context, req *request) (*agent, error) {
 	}
 }
 
-// pickOther returns another agent for a request that has failed at those in tried. That agent sees a
-// leader if the request needs one. If there is none, it returns why. Requests call it.
+// pickOther returns the next agent for a request that has failed at the agents in tried. The agent
+// sees a leader if the request needs one. If no agent is suitable, pickOther returns nil and the
+// reasons why the remaining agents were rejected. It locks m.mu.
 func (m *monitor) pickOther(ctx context.Context, req *request, tried []*agent) (*agent, []error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,8 +146,9 @@ func (m *monitor) pickOther(ctx context.Context, req *request, tried []*agent) (
 	return nil, reasons
 }
 
-// isRecentAt returns a function that reports whether a probe result is recent at a time. A failure
-// is out of date sooner, because a request would give up on an agent that may be back.
+// isRecentAt returns a function that reports whether a probe's result is still valid at the given
+// time. A probe that got no response expires sooner, so that a request does not give up on an agent
+// that may have recovered.
 func isRecentAt(at time.Time) func(*probe) bool {
 	return func(probe *probe) bool {
 		if probe.gotNoResponse() {
@@ -146,8 +158,9 @@ func isRecentAt(at time.Time) func(*probe) bool {
 	}
 }
 
-// best probes the agents, except for some, unless their result is current. It returns the most useful one, and the first of equals. Until
-// the choice is settled, probes that are still running can change it.
+// best returns the highest-ranked agent that is not in except, preferring the earlier one in a tie.
+// It starts a probe for every agent whose result does not satisfy isCurrent. isSettled is false
+// while it is worth waiting for running probes, which could change the choice.
 func (m *monitor) best(except []*agent, isCurrent func(*probe) bool) (best *agent, bestRank rank, isSettled bool) {
 	isSettled = true
 	isWorthWaiting := false
@@ -166,13 +179,16 @@ func (m *monitor) best(except []*agent, isCurrent func(*probe) bool) (best *agen
 			bestRank = rank
 		}
 	}
-	if bestRank == seesLeader && m.region.isKnown() { // Otherwise one of the others may still contradict it.
+	// While the region's servers are unknown, every probe is awaited, because another agent may yet
+	// turn out to be in a different cluster.
+	if bestRank == seesLeader && m.region.isKnown() {
 		isSettled = !isWorthWaiting
 	}
 	return best, bestRank, isSettled
 }
 
-// compare leaves the agent in use if another one does better: it responds or sees a leader, and this one does not.
+// compareAgents switches to another agent if the agent in use does not respond or sees no leader,
+// and the other agent does better. It also returns to a local client agent that has recovered.
 func (m *monitor) compareAgents() {
 	m.returnToLocalAgent()
 	current := m.inUse.Load()
@@ -183,9 +199,10 @@ func (m *monitor) compareAgents() {
 	}
 }
 
-// compareSilent probes the other agents while the probe of the agent in use is late, and leaves that
-// agent if it hangs. Once it has cost a call, it is enough that an agent with a leader responds
-// first, because the program's calls may all be too short to wait for hungAfter.
+// compareSilent handles an agent in use whose probe is late. It probes the other agents, and
+// switches if the silent agent is hung. If a call has already timed out at the silent agent, it
+// switches as soon as an agent with a leader responds, because all of the program's calls may have
+// timeouts shorter than hungAfter.
 func (m *monitor) compareSilent(current *agent) {
 	beganLater := func(probe *probe) bool { return !probe.resultBegan.Before(current.probe.began) }
 	best, bestRank, isSettled := m.best([]*agent{current}, beganLater)
@@ -199,9 +216,9 @@ func (m *monitor) compareSilent(current *agent) {
 	}
 }
 
-// reportTimeout tells the monitor that a call has given up on an agent for which it had waited since
-// some time. If the agent in use was silent for all of that time, and that was long enough for a
-// response, it is probed. Requests call it.
+// reportTimeout tells the monitor that a call's context ended while the call was waiting for an
+// agent. since is the start of that wait. If the agent is in use, was silent throughout, and had
+// enough time to respond, the monitor probes it. It locks m.mu.
 func (m *monitor) reportTimeout(req *request, agent *agent, since time.Time) {
 	if !m.hasAlternatives || req.pinned != nil {
 		return
@@ -217,7 +234,7 @@ func (m *monitor) reportTimeout(req *request, agent *agent, since time.Time) {
 	}
 }
 
-// compareResult decides about the agent in use when its probe has ended.
+// compareResult decides whether to keep the agent in use after its probe has ended.
 func (m *monitor) compareResult(current *agent) {
 	currentRank, why := m.rankOf(current)
 	if currentRank == seesLeader {
@@ -242,13 +259,15 @@ func (m *monitor) compareResult(current *agent) {
 	m.switchTo(best, why)
 }
 
-// grace returns how long an agent may do worse than another one before it is left.
+// grace returns how long the agent may rank below another agent before the monitor switches away
+// from it.
 func (a *agent) grace(rank rank) time.Duration {
 	hasJoined := len(a.status.servers) > 0 || a.status.serversErr != nil
 	switch {
 	case rank == leaderless && hasJoined:
 		return electionGrace
-	case a.probe.err != nil && !isUnsent(a.probe.err): // A single probe can be lost, so it takes a second one.
+	case a.probe.err != nil && !isUnsent(a.probe.err):
+		// A single probe can get lost, so wait for a second one to fail.
 		return sharedProbeWindow
 	}
 	return 0
@@ -259,7 +278,7 @@ func (m *monitor) keepAgent() {
 	m.behindSince = time.Time{}
 }
 
-// move makes another agent the one in use.
+// switchTo makes the given agent the agent in use, and logs the reason.
 func (m *monitor) switchTo(to *agent, why error) {
 	from := m.inUse.Swap(to)
 	m.keepAgent()
@@ -267,7 +286,8 @@ func (m *monitor) switchTo(to *agent, why error) {
 	m.warn(m.config, "nomad: another agent is in use", "from", from.url.String(), "to", to.url.String(), "error", why)
 }
 
-// learnFrom takes over what the agent in use has said, if it belongs to the region.
+// learnFrom records the servers and the leader that the agent in use has reported, provided that
+// its probe succeeded and it belongs to the region.
 func (m *monitor) learnFrom(current *agent) {
 	if current.probe.err == nil && m.region.verify(current, true) == nil {
 		m.region.learn(current)
@@ -275,7 +295,9 @@ func (m *monitor) learnFrom(current *agent) {
 	}
 }
 
-// reviewAgent probes the agent of an attempt whose response is late, less often the longer that takes. It ends the attempt if the agent has been left.
+// reviewAgent checks the agent that an attempt is waiting for. It probes the agent if the response
+// is late, at intervals that grow with the wait. If the monitor has switched to a better agent, it
+// cancels the attempt where that is safe, and otherwise lets it run until the request's deadline.
 func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	req := attempt.request
 	current := m.inUse.Load()
@@ -295,15 +317,19 @@ func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	case attemptRank >= min(currentRank, req.neededRank()):
 	case attempt.isOpen, req.repeat != never && !req.isForAgent, attempt.ticket.Withdraw():
 		attempt.cancel(&cause{err: errAgentSwitched})
-	case !now.Before(req.deadline.Add(req.Wait)): // The agent may still act on it, but a request through HTTPClient has no timeout of its own.
+	case !now.Before(req.deadline.Add(req.Wait)):
+		// The agent may still act on the request, but the wait has to end, and the request of an
+		// external client may have no timeout of its own.
 		attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()})
 	}
 }
 
-// refreshAgentInUse probes the agent in use if its result is old, or a request has failed there.
+// refreshAgentInUse probes the agent in use if its last result is old. After a request has failed
+// or timed out at that agent, the result expires much sooner.
 func (m *monitor) refreshAgentInUse() {
 	current := m.inUse.Load()
-	isNews := current.seemsDown && current.probe.err == nil // It has not failed a probe yet.
+	// A failed request calls for a prompt probe if the agent's last probe did not show the problem.
+	isNews := current.seemsDown && current.probe.err == nil
 	switch {
 	case current.isSuspect(), current.hasFailed && isNews:
 		m.probeAgent(current, sharedProbeWindow)

@@ -8,16 +8,18 @@ import (
 	"time"
 )
 
-// localAgent is what the monitor knows about the role of the first address. If that is a client
-// agent, the Client returns to it when it works again, because programs ask it about its own node,
-// and a server would answer for itself.
+// localAgent records whether the first address is a client agent. If it is, the Client returns to
+// it once it has recovered, because programs ask such an agent about its own node, and a server
+// would answer about itself instead.
 type localAgent struct {
-	probe    probe // the question for its role
+	// probe asks the first address for its role. isKnown is set once it has answered.
+	probe    probe
 	isKnown  bool
 	isClient bool
 }
 
-// mayReturn reports whether the Client has left a first address that may be a client agent.
+// mayReturn reports whether the Client has switched away from the first address, and that address
+// is or may be a client agent.
 func (m *monitor) mayReturn() bool {
 	first := m.region.given[0]
 	switch {
@@ -29,15 +31,16 @@ func (m *monitor) mayReturn() bool {
 	return first.isLoopback() || !slices.ContainsFunc(m.region.servers, first.hasIPOf)
 }
 
-// refreshLocalAgent probes the first address now and then, if the Client may return to it.
+// refreshLocalAgent probes the first address at most once per probeInterval, if the Client may
+// return to it.
 func (m *monitor) refreshLocalAgent() {
 	if m.mayReturn() {
 		m.probeAgent(m.region.given[0], probeInterval)
 	}
 }
 
-// returnToLocalAgent makes the first address the one in use again, if it is a client agent and its
-// last probe has shown a leader.
+// returnToLocalAgent switches back to the first address if it is a client agent and a recent probe
+// shows that it sees a leader. If the role is not confirmed yet, it starts a probe for the role.
 func (m *monitor) returnToLocalAgent() {
 	first := m.region.given[0]
 	if !m.mayReturn() || first.probe.isRunning || time.Since(first.probe.ended) > probeInterval {
@@ -64,8 +67,8 @@ func (m *monitor) probeRole(first *agent) {
 	})
 }
 
-// awaitsLocalAgent reports whether a probe that may lead back to the first address has just begun,
-// and is likely to end soon because the last one did.
+// awaitsLocalAgent reports whether requests should wait for a probe that may lead back to the first
+// address. That is worthwhile only if the probe has just started and the previous one was quick.
 func (m *monitor) awaitsLocalAgent() bool {
 	endsSoon := func(probe *probe) bool {
 		return probe.isRunning && time.Since(probe.began) < lateAfter && probe.ended.Sub(probe.resultBegan) < lateAfter

@@ -9,11 +9,13 @@ import (
 	"strconv"
 )
 
-// unknownServer matches what an agent says about a server that is not alive, whether or not it exists.
+// unknownServer matches the error for a server that is not alive, and captures the server's name or
+// ID. Nomad returns it both for a failed server and for one that does not exist.
 var unknownServer = regexp.MustCompile(`(?i)^(?:rpc error: |RPC Error:: \d{3},)*unknown nomad server (\S+)`)
 
-// explainMissing finds out whether a region or a server that an agent cannot find exists. Nomad uses
-// the same message for one that is down and for one that never existed.
+// explainMissing refines an error about an unreachable region or an unknown server, by finding out
+// whether that region or server exists. Nomad uses the same message whether it is down or has never
+// existed. Other errors are returned unchanged.
 func (t *Transport) explainMissing(attempt *attempt, err error) error {
 	req := attempt.request
 	response, ok := errors.AsType[*StatusError](err)
@@ -34,11 +36,12 @@ func (t *Transport) explainMissing(attempt *attempt, err error) error {
 	case !isNoPath(err):
 		return err
 	case region == "" && req.route.isAgentEndpoint():
-		// Such a request involves no other region, so this is a client agent whose configuration
-		// names a region that its servers do not know.
+		// This request involves no other region, so the error must come from a client agent that is
+		// configured for a region which its servers do not know.
 		explained.addNote(regionIsMissing)
 	case region == "", req.isMultiregion:
-		// The missing region is the authoritative one, or any of those that the job names.
+		// It is unclear which region is missing. It could be the authoritative region, or any
+		// region of a multiregion job.
 	case t.monitor.regionExists(ctx, req, region):
 		explained.addNote(regionIsDown)
 	case t.monitor.gossip(ctx, req).isComplete:
@@ -49,14 +52,19 @@ func (t *Transport) explainMissing(attempt *attempt, err error) error {
 	return &explained
 }
 
-// gossip is what an agent's list of members says. Unlike the list of regions, that list keeps
-// servers that have failed. The zero value means that the list could not be read.
+// gossip summarizes an agent's list of gossip members. Unlike /v1/regions, that list includes
+// servers that have failed. If the list could not be read, the maps are nil.
 type gossip struct {
-	regions    map[string]bool
-	failed     map[string]bool // the names and IDs of the servers that have failed
-	isComplete bool            // it is false if the agent has not joined the other servers yet
+	regions map[string]bool
 
-	isUnavailable bool // the list could not be read because of a temporary failure
+	// failed contains the names and the IDs of the failed servers.
+	failed map[string]bool
+
+	// isComplete is set if the list was read, and the agent has joined the other servers.
+	isComplete bool
+
+	// isUnavailable is set if a temporary failure prevented the list from being read.
+	isUnavailable bool
 }
 
 // memberList is the part of an agent's list of members that the monitor reads.
@@ -86,14 +94,16 @@ func (list *memberList) gossip() gossip {
 	return summary
 }
 
-// membersProbe is the probe that reads the list of members with one token, and its last result.
+// A membersProbe is the probe that reads the list of members with one particular token, together
+// with its result.
 type membersProbe struct {
 	probe
 	gossip gossip
 }
 
-// gossip returns a recent list of members. Only requests with the same token share it, because not
-// every token may read it. Requests call it.
+// gossip returns a summary of a recent list of members, and fetches the list if necessary. The
+// result is shared only among requests with the same token, because not every token may read the
+// list. It locks m.mu.
 func (m *monitor) gossip(ctx context.Context, req *request) gossip {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,7 +111,8 @@ func (m *monitor) gossip(ctx context.Context, req *request) gossip {
 	token := cmp.Or(req.callerToken, req.token)
 	members := m.members[token]
 	if members == nil {
-		if m.members == nil { // Few Clients ever need it.
+		if m.members == nil {
+			// The map is allocated on first use, because few Clients ever need it.
 			m.members = map[string]*membersProbe{}
 		}
 		members = new(membersProbe)
@@ -116,7 +127,7 @@ func (m *monitor) gossip(ctx context.Context, req *request) gossip {
 	return members.gossip
 }
 
-// probeMembers reads the list of members on behalf of a request.
+// probeMembers starts a probe that reads the list of members with the request's credentials.
 func (m *monitor) probeMembers(members *membersProbe, req *request) {
 	var list memberList
 	probe := req.newProbe(membersPath, "")
@@ -130,8 +141,8 @@ func (m *monitor) probeMembers(members *membersProbe, req *request) {
 	})
 }
 
-// regionExists reports whether a region is known to exist, because it has responded
-// before or has servers in the list of members. Requests call it.
+// regionExists reports whether a region is known to exist, because it has responded before or has
+// servers in the list of members. It locks m.mu.
 func (m *monitor) regionExists(ctx context.Context, req *request, name string) bool {
 	note := func(isListed bool) bool {
 		m.mu.Lock()

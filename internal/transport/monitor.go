@@ -9,53 +9,87 @@ import (
 )
 
 const (
-	// While requests wait, the monitor looks at them at these intervals. The long one is enough for blocking queries and streams.
+	// The monitor reviews waiting requests every shortTick. If they are all blocking queries,
+	// streams or other requests that are expected to take long, longTick is enough.
 	shortTick = 100 * time.Millisecond
 	longTick  = time.Second
 
-	lateAfter    = 200 * time.Millisecond // A response is late if it takes this much longer than a probe.
-	probePause   = 250 * time.Millisecond // This much lies between two probes for the end of a failure.
-	probeTimeout = 4 * time.Second        // It holds for each query of a probe.
+	// A response is late once it has taken lateAfter longer than the agent's last probe.
+	lateAfter = 200 * time.Millisecond
+
+	// probePause is the pause between probes while the monitor waits for a failure to end.
+	probePause = 250 * time.Millisecond
+
+	// probeTimeout limits each of the requests that make up a probe.
+	probeTimeout = 4 * time.Second
 )
 
-// monitor knows how things are: which agent is in use, which agents belong to the region, and whether a region has a leader. It alone sends probes for that.
+// A monitor tracks the state of the cluster on behalf of all requests: which agent is in use, which
+// agents belong to the region, and whether each region has a leader. It finds these things out with
+// probes, and starts none while no request needs it.
 //
-// Requests ask it where to go (pick, pickOther), tell it what they met (report), and wait on it (awaitLeader). It watches their attempts, and ends those that
-// wait for an agent which it has left or for an old leader. It starts nothing while no request needs it.
+// Requests call pick and pickOther to choose an agent, report to pass on the result, and
+// awaitLeader to wait for the end of an outage. The monitor also watches their attempts, and
+// cancels those that are waiting for an agent that is no longer in use, or for a former leader.
 //
-// It probes an agent in agent.go, chooses one in failover.go, and follows the leader in outage.go. region.go says which agents may be chosen.
-// local.go returns to a local agent, and members.go finds out whether a region or a server exists.
+// The methods are spread over several files. agent.go probes an agent, failover.go chooses one, and
+// region.go says which agents are eligible. outage.go tracks the leader, local.go returns to a
+// local client agent, and members.go finds out whether a region or a server exists.
 //
-// Methods whose comment does not say that a request calls them need mu to be held.
+// The caller of a method must hold mu, unless the method's comment says otherwise. "It locks m.mu"
+// means that the method takes the lock itself, so the caller must not hold it.
 type monitor struct {
-	conns           *connections
-	hasAlternatives bool                  // there can be more than one agent
-	inUse           atomic.Pointer[agent] // it changes only under mu
+	conns *connections
 
-	mu       sync.Mutex
-	region   region
-	leaders  map[string]*leaderState // by the name of the region; "" is the agents' own
-	attempts map[*attempt]struct{}   // those that it watches
-	demand   int                     // how many requests of the program it watches or keeps waiting
+	// hasAlternatives is set if there are several addresses, or if discovery may find more.
+	hasAlternatives bool
 
-	// The probes of agents have the password and headers of the last request that has succeeded,
-	// because a copy of the Client can have wrong ones. Before the first success, and once a proxy has
-	// refused them, they have those of the latest request.
+	// inUse is the agent that requests try first. It may be read without mu, but is changed only
+	// while mu is held.
+	inUse atomic.Pointer[agent]
+
+	mu     sync.Mutex
+	region region
+
+	// leaders holds the state of each region by name. The key "" stands for the agents' own region.
+	leaders map[string]*leaderState
+
+	// attempts is the set of attempts that the monitor is watching.
+	attempts map[*attempt]struct{}
+
+	// demand counts the program's requests that are being watched or are waiting for the monitor.
+	// Probes are not counted.
+	demand int
+
+	// config supplies the password and headers for the probes of agents. It comes from the last
+	// successful request, because a copy of the Client may have wrong credentials. hasSucceeded is
+	// false before the first success and after a probe has been denied, and config then comes from
+	// the latest request instead.
 	config       *Config
 	hasSucceeded bool
 
-	members map[string]*membersProbe // by token; they say whether a region or a server exists
+	// members holds the probes that read the list of members, keyed by ACL token.
+	members map[string]*membersProbe
 
 	local localAgent
 
-	pendingWarnings int // how many warnings are being logged
+	// pendingWarnings counts the warnings that are still being written to the log.
+	pendingWarnings int
 
-	isComparing bool      // the agent in use was probed, and it is not yet decided whether it stays in use
-	behindSince time.Time // since when another agent does better than the one in use
+	// isComparing is set from the end of a probe of the agent in use until the monitor has decided
+	// whether to keep that agent.
+	isComparing bool
 
-	changed  chan struct{} // closed at the next update; nil while nobody waits
-	timer    *time.Timer
-	nextTick time.Time // zero while the timer is not set
+	// behindSince is the time at which another agent was first seen to rank above the agent in use.
+	behindSince time.Time
+
+	// changed is closed by the next call to update. It is nil while no request is waiting.
+	changed chan struct{}
+
+	timer *time.Timer
+
+	// nextTick is the time at which timer fires. It is zero while the timer is not set.
+	nextTick time.Time
 }
 
 func newMonitor(config *Config, conns *connections) *monitor {
@@ -67,8 +101,10 @@ func newMonitor(config *Config, conns *connections) *monitor {
 	return mon
 }
 
-// isNomad reports whether it is known that Nomad is behind the addresses. Until then a single address gets no probes, because it may be mistyped, and the
-// fake agents of tests do not expect any. Requests call it.
+// isNomadConfirmed reports whether the addresses are known to lead to Nomad, either from a response
+// or from the Client's options. Until then, a Client with a single address avoids probes, because
+// the address may be mistyped, or may belong to a test's fake agent that does not expect them. The
+// method does not need m.mu.
 func (m *monitor) isNomadConfirmed(config *Config) bool {
 	if config.WaitForReady || config.Socket != "" || m.inUse.Load().hasMark.Load() {
 		return true
@@ -81,29 +117,40 @@ func (m *monitor) isNomadConfirmed(config *Config) bool {
 	return false
 }
 
-// mayWait reports whether a request waits through an outage. Requests call it.
+// mayWait reports whether a request is allowed to wait for the end of an outage. It does not need
+// m.mu.
 func (m *monitor) mayWait(req *request) bool {
 	return !req.failsFast && req.config.Retries > 0 && m.isNomadConfirmed(req.config)
 }
 
-// probe is the state of a probe that the monitor sends for all requests at once.
+// A probe holds the state of a recurring check whose result all requests share. At most one run is
+// in progress at a time.
 type probe struct {
-	isRunning   bool
-	began       time.Time // when the last run began
-	ended       time.Time // when the last run ended; zero before that
-	resultBegan time.Time // when the last run that has ended began
-	err         error     // what that run has returned
+	isRunning bool
+
+	// began is the start of the latest run, which may still be in progress.
+	began time.Time
+
+	// ended, resultBegan and err describe the last completed run: when it ended, when it began, and
+	// what it returned. They are zero until a run has completed.
+	ended       time.Time
+	resultBegan time.Time
+	err         error
 }
 
-// isDue reports whether the probe has to run for a result that is younger than maxAge.
+// isDue reports whether a new run should start, because none is in progress and there is no result
+// younger than maxAge.
 func (p *probe) isDue(maxAge time.Duration) bool {
 	return !p.isRunning && (p.ended.IsZero() || time.Since(p.ended) >= maxAge)
 }
 
-// hasMissed reports whether the last run of the probe has ended without a response.
+// gotNoResponse reports whether the last completed run failed for a reason other than an error
+// status, such as a timeout or a refused connection.
 func (p *probe) gotNoResponse() bool { return p.err != nil && !isResponse(p.err) }
 
-// start runs a probe in the background, and then calls apply with mu held. The probe goes on if the requests that wait for it end, so it needs a timeout.
+// start calls run in a new goroutine, records the result in the probe, and then calls apply with
+// m.mu held. run must have its own timeout, because it continues after the requests that wait for
+// it have ended. start does nothing if the Client is closed.
 func (m *monitor) start(probe *probe, run func() error, apply func()) {
 	if m.conns.lifetime.Err() != nil {
 		return
@@ -123,7 +170,8 @@ func (m *monitor) start(probe *probe, run func() error, apply func()) {
 	}()
 }
 
-// wait releases mu until the next update. It returns an error if the request's context has ended or the Client is closed.
+// wait releases m.mu, blocks until the next update, and locks m.mu again. It returns early with an
+// error if ctx ends or the Client is closed.
 func (m *monitor) wait(ctx context.Context, req *request) error {
 	if m.changed == nil {
 		m.changed = make(chan struct{})
@@ -151,14 +199,14 @@ func (m *monitor) addDemand(req *request, delta int) {
 	}
 }
 
-// tickIn makes sure that there is an update within some time, if a request needs the monitor.
+// tickIn schedules an update within the given delay, provided that a request needs the monitor.
 func (m *monitor) tickIn(delay time.Duration) {
 	if m.demand > 0 {
 		m.wakeIn(delay)
 	}
 }
 
-// wakeIn makes sure that there is an update within some time.
+// wakeIn schedules an update within the given delay, unless an earlier one is already scheduled.
 func (m *monitor) wakeIn(delay time.Duration) {
 	at := time.Now().Add(delay)
 	if !m.nextTick.IsZero() && !m.nextTick.After(at) {
@@ -176,7 +224,8 @@ func (m *monitor) wakeIn(delay time.Duration) {
 	})
 }
 
-// update acts on what is known now, and wakes the requests that wait. It runs after each probe and at each tick.
+// update reconsiders the choice of agent, reviews the watched attempts, and wakes the waiting
+// requests. It runs after every probe and at every tick.
 func (m *monitor) update() {
 	if m.demand > 0 && m.conns.lifetime.Err() == nil {
 		m.compareAgents()
@@ -196,7 +245,8 @@ func (m *monitor) update() {
 	}
 }
 
-// watch begins to watch an attempt, if the monitor can do something for it. Requests call it.
+// watch starts to watch an attempt, if a failover or a new leader could be a reason to cancel it.
+// It locks m.mu.
 func (m *monitor) watch(attempt *attempt) {
 	req := attempt.request
 	if attempt.agent == nil || req.pinned != nil || !m.hasAlternatives && !m.resendsAfterElection(req) {
@@ -211,8 +261,9 @@ func (m *monitor) watch(attempt *attempt) {
 	m.tickIn(shortTick)
 }
 
-// opened notes that the stream of an attempt has begun, and returns an error if it has been ended just before. A stream that has an end is read to that end,
-// whatever happens. Requests call it, also on a nil monitor.
+// noteStreamOpened records that an attempt's response has started to stream. It returns an error if
+// the attempt has just been canceled. Only endless streams remain watched, so that a failover does
+// not cut off a download. It locks m.mu, and does nothing if m is nil.
 func (m *monitor) noteStreamOpened(attempt *attempt) error {
 	if m == nil {
 		return nil
@@ -226,7 +277,7 @@ func (m *monitor) noteStreamOpened(attempt *attempt) error {
 	return Cause(attempt.ctx)
 }
 
-// forget stops watching an attempt. Requests call it, also on a nil monitor.
+// forget stops watching an attempt. It locks m.mu, and does nothing if m is nil.
 func (m *monitor) forget(attempt *attempt) {
 	if m == nil {
 		return
@@ -243,7 +294,8 @@ func (m *monitor) remove(attempt *attempt) {
 	}
 }
 
-// review probes what an attempt waits for, and ends the attempt if it would wait in vain.
+// review checks the agent and the leader that an attempt is waiting for, and cancels the attempt if
+// a response is no longer to be expected.
 func (m *monitor) review(attempt *attempt, now time.Time) {
 	if attempt.ctx.Err() != nil {
 		m.remove(attempt)
@@ -257,9 +309,11 @@ func (m *monitor) review(attempt *attempt, now time.Time) {
 	}
 }
 
-// report tells the monitor what has come of an attempt. Requests call it.
+// report tells the monitor the result of an attempt. It locks m.mu.
 func (m *monitor) report(req *request, last result) {
-	if req.pinned != nil { // That agent says nothing about the one in use.
+	if req.pinned != nil {
+		// A pinned request may have gone to any agent, so its result says nothing about the agent
+		// in use.
 		return
 	}
 	m.mu.Lock()
@@ -275,7 +329,8 @@ func (m *monitor) report(req *request, last result) {
 		last.agent.servedAt = time.Now()
 		m.config = req.config
 		m.hasSucceeded = true
-		if last.res.Header.Get(indexHeader) != "" && !req.route.isLocal { // Only servers know an index.
+		// A Raft index in the response shows that a server has handled the request.
+		if last.res.Header.Get(indexHeader) != "" && !req.route.isLocal {
 			m.leaderOf(req.targetRegion()).addSuccess(req, last.took)
 		}
 	}

@@ -12,45 +12,67 @@ import (
 )
 
 const (
-	// failureMemory is how long a failed request is a reason for a probe.
+	// failureMemory is how long a failed request remains a reason to probe for an outage.
 	failureMemory = 30 * time.Second
 
-	// lateForLeader is how long a read waits before the monitor looks for a new leader.
+	// leaderCheckAfter is how long a request must have waited for its response before the monitor
+	// checks whether the leader has changed.
 	leaderCheckAfter = time.Second
 )
 
-// leaderState is what is known about a region and its leader.
+// A leaderState holds what the monitor knows about one region and its leader.
 type leaderState struct {
 	usedAt time.Time
 
-	leaderOutage outageState // for the requests that need the leader
-	serverOutage outageState // for the requests that any server can answer, such as stale reads
+	// leaderOutage applies to the requests that need the leader.
+	leaderOutage outageState
 
-	nameProbe probe // which leader the agent in use names
+	// serverOutage applies to the requests that any server can answer, such as stale reads.
+	serverOutage outageState
+
+	// nameProbe asks the agent in use for the leader, and leader is the last one that was reported.
+	nameProbe probe
 	leader    string
-	namedAt   time.Time // when an agent has last named one, or has said that there is none
-	changedAt time.Time // when another leader was last seen
 
-	exists bool // the region has responded, or was in the list of members
+	// namedAt is the last time that an agent reported a leader, or reported that there is none.
+	namedAt time.Time
+
+	// changedAt is the last time that the monitor saw the leader change.
+	changedAt time.Time
+
+	// exists is set once the region has responded, or has appeared in the list of members.
+	exists bool
 }
 
-// outageState is what is known about an outage, in which the leader of a region cannot be reached,
-// or none of its servers.
+// An outageState tracks whether a region has an outage, which is a period in which its leader, or
+// every one of its servers, is unreachable.
 //
-// Only a probe shows an outage, and only until the next probe. Requests that fail are no more than a
-// reason to probe. So an outage needs no end, and a region or a path that fails holds back no
-// requests for others.
+// Only a probe can establish an outage, and its finding holds only until the next probe. Failed
+// requests are merely a reason to probe. As a result, an outage whose end nobody observed delays no
+// later request, and one failing region or endpoint does not hold back requests to the others.
 type outageState struct {
-	probe       probe
-	outage      error     // what that probe has shown, or nil
-	endedAt     time.Time // when the last outage ended
-	isReady     bool      // there was no outage at some time
-	failures    int       // of requests and probes, since the last success
+	probe probe
+
+	// outage is the error with which the last probe showed an outage, or nil if there is no outage.
+	outage error
+
+	// endedAt is the time at which the last outage ended.
+	endedAt time.Time
+
+	// isReady is set once a request or a probe has found the region without an outage.
+	isReady bool
+
+	// failures counts the requests and probes that have failed since the last success.
+	failures int
+
 	lastFailure time.Time
-	reason      error // of the last failure
+
+	// reason is the error of the most recent failure.
+	reason error
 }
 
-// outageOf returns the state of the kind of outage that would keep a request from succeeding.
+// outageOf returns the outage state that applies to a request. That depends on the request's
+// region, and on whether the request needs the leader or just any server.
 func (m *monitor) outageOf(req *request) *outageState {
 	state := m.leaderOf(req.targetRegion())
 	if req.awaitsLeader() {
@@ -59,11 +81,13 @@ func (m *monitor) outageOf(req *request) *outageState {
 	return &state.serverOutage
 }
 
-// awaitsLeader reports whether a request can only succeed when there is a leader. Agents can need
-// one to check the token of a request that they would otherwise answer by themselves.
+// awaitsLeader reports whether the request can succeed only while there is a leader. That includes
+// a request whose last attempt failed for lack of one, because an agent may need the leader to
+// check the token of a request that it otherwise answers by itself.
 func (r *request) awaitsLeader() bool { return r.needsLeader() || r.hasLackedLeader }
 
-// leaderOf returns the state of a region. It forgets regions that were not found and are not used any more.
+// leaderOf returns the state of a region, and creates it if necessary. When it adds a region, it
+// drops those that were never seen to exist and have not been used recently.
 func (m *monitor) leaderOf(region string) *leaderState {
 	state := m.leaders[region]
 	if state == nil {
@@ -85,12 +109,13 @@ func (s *outageState) addFailure(reason error) {
 	s.reason = reason
 }
 
-// isBeingProbed reports whether there is an outage, and requests are waiting for its end.
+// isBeingProbed reports whether there is an outage that is being probed continually, which means
+// that requests are waiting for it to end.
 func (s *outageState) isBeingProbed() bool {
 	return s.outage != nil && !s.probe.isDue(2*probePause)
 }
 
-// end notes that there is no outage.
+// end records that the region is reachable, which ends the current outage if there is one.
 func (s *outageState) end() {
 	if s.outage != nil {
 		s.endedAt = time.Now()
@@ -100,8 +125,9 @@ func (s *outageState) end() {
 	s.isReady = true
 }
 
-// addFailure notes that a request has failed. If that is because no server could be reached, the
-// leader cannot be reached either.
+// addFailure records a failed request. Every failure counts against the leader, because the leader
+// is also unreachable if no server can be reached. Only a request that does not need the leader
+// counts against the servers as well.
 func (s *leaderState) addFailure(req *request, reason error) {
 	s.usedAt = time.Now()
 	s.leaderOutage.addFailure(reason)
@@ -110,8 +136,9 @@ func (s *leaderState) addFailure(req *request, reason error) {
 	}
 }
 
-// addSuccess notes that a server has answered a request that took some time. A slow response can
-// come from a leader that is gone by now.
+// addSuccess records that a server answered a request, which lasted for took. The success ends an
+// outage only if the request started after the last failure, because a slow response may come from
+// a leader that has died in the meantime.
 func (s *leaderState) addSuccess(req *request, took time.Duration) {
 	s.exists = true
 	if took <= time.Since(s.serverOutage.lastFailure) {
@@ -122,12 +149,16 @@ func (s *leaderState) addSuccess(req *request, took time.Duration) {
 	}
 }
 
-// isInDoubt reports whether there may be an outage. A single failure, such as a lost connection, is cheaper to retry than to look into.
+// isInDoubt reports whether there may be an outage, so that a probe is needed. That takes two
+// recent failures, because a single one, such as a lost connection, is cheaper to retry than to
+// investigate. With WithWaitForReady, a region is also in doubt until it has been reached once.
 func (s *outageState) isInDoubt(config *Config) bool {
 	return s.failures >= 2 && time.Since(s.lastFailure) <= failureMemory || config.WaitForReady && !s.isReady
 }
 
-// noteLeader notes which leader an agent names. It names none during an election. After a long pause, nobody knows when the leader has changed.
+// noteLeader records the leader that an agent reported, which is "" during an election. A different
+// leader counts as a change only if the previous report was recent. After a long gap, the change
+// could have happened at any time.
 func (s *leaderState) noteLeader(leader string) {
 	if leader != "" && leader != s.leader {
 		if time.Since(s.namedAt) <= 2*probeInterval {
@@ -138,15 +169,16 @@ func (s *leaderState) noteLeader(leader string) {
 	s.namedAt = time.Now()
 }
 
-// suspectsOutage reports whether there may be an outage in the region of a request. Requests call it.
+// suspectsOutage reports whether the request's region may have an outage. It locks m.mu.
 func (m *monitor) suspectsOutage(req *request) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.outageOf(req).isInDoubt(req.config)
 }
 
-// hasRecovered reports whether an outage or an election has ended during a request. A short election
-// shows only in the leader's name, because servers hold the probe until it is over. Requests call it.
+// hasRecovered reports whether an outage or an election has ended since the request began. A short
+// election is visible only as a change of leader, because servers hold the probe until the election
+// is over. It locks m.mu.
 func (m *monitor) hasRecovered(req *request) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,10 +187,12 @@ func (m *monitor) hasRecovered(req *request) bool {
 	return state.outage == nil && (req.began.Before(state.endedAt) || hasNewLeader)
 }
 
-// errNoProbeResult stands for the reason of an outage before there is one.
+// errNoProbeResult is the reason that is given for an outage before any request or probe has
+// failed.
 var errNoProbeResult = errors.New("the leader has not responded to a probe yet")
 
-// awaitLeader waits up to limit while the region of a request is in an outage. It returns nil if there is none, or else what has failed last. Requests call it.
+// awaitLeader waits until the request's region has no outage, and then returns nil. If limit
+// expires or ctx ends first, it returns the most recent failure. It locks m.mu.
 func (m *monitor) awaitLeader(ctx context.Context, req *request, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -171,7 +205,7 @@ func (m *monitor) awaitLeader(ctx context.Context, req *request, limit time.Dura
 		if isCurrent && state.outage == nil {
 			break
 		}
-		// While no server responds, there is no point in asking for the leader too.
+		// While no server is reachable, a separate probe for the leader would be pointless.
 		servers := &m.leaderOf(req.targetRegion()).serverOutage
 		if state != servers && servers.isBeingProbed() {
 			state.outage = servers.outage
@@ -185,26 +219,30 @@ func (m *monitor) awaitLeader(ctx context.Context, req *request, limit time.Dura
 	return nil
 }
 
-// probeReachable sends a probe that takes the same way as a request. If the request needs the leader,
-// so does the probe, because servers go on naming a leader for a second or two after it has died.
+// probeReachable starts a probe that takes the same path through the cluster as the request. If the
+// request needs the leader, the probe is forwarded to the leader too. A stale read would not do,
+// because servers keep reporting a leader for a second or two after it has died.
 func (m *monitor) probeReachable(state *outageState, req *request) {
 	query := stale
 	if req.awaitsLeader() {
 		query = ""
 	}
 	probe := req.newProbe(leaderPath, query)
+	// As an ordinary read, the probe is canceled when the leader changes, so that a new one can be
+	// sent.
 	probe.class = read
-	probe.failsFast = false // It is sent again when there is a new leader.
+	probe.failsFast = false
 	var body []byte
 	m.start(&state.probe, func() error {
-		return m.fetchFromAgentInUse(probe, leaderWait+time.Second, &body) // An agent without a leader says so within that time.
+		// An agent without a leader reports its error within this timeout.
+		return m.fetchFromAgentInUse(probe, leaderWait+time.Second, &body)
 	}, func() {
 		err := state.probe.err
 		region := m.leaderOf(probe.targetRegion())
 		region.usedAt = time.Now()
 
-		// The monitor must learn of a new leader before it lets the waiting requests go. Otherwise it
-		// would take them for requests to the old leader, and end them.
+		// Record a new leader before the waiting requests are released. Otherwise the monitor would
+		// later assume that they had gone to the old leader, and cancel them.
 		var leader string
 		if json.Unmarshal(body, &leader) == nil {
 			region.noteLeader(leader)
@@ -221,10 +259,13 @@ func (m *monitor) probeReachable(state *outageState, req *request) {
 	})
 }
 
-// isOutage reports whether the error of a probe shows an outage. A load balancer without a server
-// closes connections or says 404, but so does a proxy that forwards only some paths. These errors
-// therefore continue an outage, and begin one only if requests have got no other response, or if a
-// Client with WithWaitForReady has yet to reach Nomad. A probe that is rate limited changes nothing.
+// isOutage reports whether a probe's error indicates an outage.
+//
+// A closed connection or a 404 is ambiguous. It can come from a load balancer without a healthy
+// server, but also from a proxy that forwards only certain paths. Such an error prolongs an outage,
+// but starts one only if the last request failed in a similar way. A 404 or a proxy's error page
+// also starts one if a Client with WithWaitForReady has not reached Nomad yet. A probe that is rate
+// limited neither starts nor ends an outage.
 func (s *outageState) isOutage(err error, config *Config, regionExists bool) bool {
 	switch {
 	case config.WaitForReady && !s.isReady && (isProxyNotFound(err) || isErrorPage(err)):
@@ -241,7 +282,8 @@ func (s *outageState) isOutage(err error, config *Config, regionExists bool) boo
 	return showsOutage(err)
 }
 
-// probeName asks the agent in use which leader it names, unless the result is younger than maxAge.
+// probeName starts a probe that asks the agent in use for the current leader, unless that probe is
+// running or its result is younger than maxAge.
 func (m *monitor) probeName(state *leaderState, req *request, maxAge time.Duration) {
 	if !state.nameProbe.isDue(maxAge) {
 		return
@@ -252,15 +294,16 @@ func (m *monitor) probeName(state *leaderState, req *request, maxAge time.Durati
 		if state.nameProbe.err == nil {
 			state.noteLeader(leader)
 		}
-		if state.nameProbe.err == nil && leader == "" && m.hasAlternatives && m.demand > 0 { // The agent may be cut off.
+		if state.nameProbe.err == nil && leader == "" && m.hasAlternatives && m.demand > 0 {
+			// An agent that reports no leader may be cut off from the cluster, so check its health.
 			m.probeAgent(m.inUse.Load(), maxResultAge)
 		}
 	})
 }
 
-// probeNow returns nil if a probe that begins now or later shows that there is no outage. During a
-// known outage it returns that at once. reason is the failure of the request that has raised the
-// question, if any. Requests call it.
+// probeNow waits for a probe of the request's region that starts no earlier than this call, and
+// returns the probe's error. During a known outage, it returns the outage's error immediately.
+// reason is the failure that prompted the check, and may be nil. It locks m.mu.
 func (m *monitor) probeNow(ctx context.Context, req *request, reason error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -281,13 +324,15 @@ func (m *monitor) probeNow(ctx context.Context, req *request, reason error) erro
 	return state.probe.err
 }
 
-// resendsAfterElection reports whether a request whose response is late is sent again when there is a new leader. The agent may have passed it on to a leader
-// that hangs, and takes up to 40 s to notice that.
+// resendsAfterElection reports whether a request that is still waiting for its response should be
+// sent again when the leader changes. The agent may have forwarded it to a hung leader, and can
+// take up to 40 s to notice. It does not need m.mu.
 func (m *monitor) resendsAfterElection(req *request) bool {
 	return req.repeat == always && req.needsLeader() && !req.isStream && (m.hasAlternatives || m.mayWait(req))
 }
 
-// reviewLeader looks for a new leader while the response to an attempt is late, and ends the attempt if there is one.
+// reviewLeader cancels an attempt whose response is late if the leader has changed since the
+// attempt began. Otherwise it probes for a new leader, except on behalf of a blocking query.
 func (m *monitor) reviewLeader(attempt *attempt, now time.Time) {
 	req := attempt.request
 	if now.Sub(attempt.began) < leaderCheckAfter || attempt.hasResponse.Load() || now.After(req.deadline) {
@@ -301,7 +346,8 @@ func (m *monitor) reviewLeader(attempt *attempt, now time.Time) {
 	}
 }
 
-// ask sends a probe about a region to the agent in use. It is called without mu.
+// fetchFromAgentInUse sends a probe once to the agent in use, and decodes the response into out. It
+// locks m.mu.
 func (m *monitor) fetchFromAgentInUse(probe *request, timeout time.Duration, out any) error {
 	ctx, cancel := WithTimeout(m.conns.lifetime, timeout)
 	defer cancel()
@@ -313,7 +359,9 @@ func (m *monitor) fetchFromAgentInUse(probe *request, timeout time.Duration, out
 		m.watch(attempt)
 		err = attempt.fetch(m.conns, out)
 	}
-	if err == nil && to.wasStopping() { // Such an agent still passes on half of all requests.
+	if err == nil && to.wasStopping() {
+		// An agent that is shutting down still forwards about half of all requests, so this success
+		// proves nothing.
 		err = probe.wrap(failure{error: errStopping, temporary: true})
 	}
 	if errors.Is(err, ErrUnavailable) {

@@ -13,11 +13,12 @@ import (
 	"github.com/nomad-go/nomad/internal/lenient"
 )
 
-// stale is the query with which a server answers by itself, also without a leader.
+// stale is the query parameter that lets a server answer from its own state, even without a leader.
 const stale = "stale=true"
 
-// newProbe makes a GET request that the Transport sends by itself, for the agent's own region. Its header tells it from the program's requests, for the logs
-// of a proxy and for nomadtest.
+// newProbe returns a probe for the agent's own region. A probe is a GET request that the Transport
+// sends by itself. It carries a header that lets proxy logs and nomadtest distinguish it from the
+// program's requests.
 func newProbe(config *Config, path, query string) *request {
 	httpReq := &http.Request{Method: http.MethodGet, URL: &url.URL{RawQuery: query}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}}
 	httpReq.Header.Set(agentconn.ProbeHeader, "true")
@@ -30,7 +31,8 @@ func newProbe(config *Config, path, query string) *request {
 	return probe
 }
 
-// newProbe makes a probe on behalf of a request. It is for the same region, and has the same token and headers, which a proxy may require.
+// newProbe returns a probe to be sent on behalf of r. It has the same region and token as r, and
+// also the same headers, because a proxy may require them.
 func (r *request) newProbe(path, query string) *request {
 	probe := newProbe(r.config, path, query)
 	probe.region = r.targetRegion()
@@ -43,10 +45,11 @@ func (r *request) newProbe(path, query string) *request {
 	return probe
 }
 
-// aboutContent matches the headers that belong to one request, and not to its sender.
+// perRequestHeader matches the names of headers that describe one particular request rather than
+// its sender. They are not copied to probes.
 var perRequestHeader = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
 
-// newTokenProbe makes a probe with a token, for the agent that has responded to a request.
+// newTokenProbe returns a probe that presents the given token to the last agent that r was sent to.
 func (r *request) newTokenProbe(path, token string) *request {
 	probe := newProbe(r.config.withToken(token), path, "")
 	probe.agent = r.agent
@@ -54,12 +57,13 @@ func (r *request) newTokenProbe(path, token string) *request {
 	return probe
 }
 
-// fetch sends a probe to its agent once, and decodes the response into out unless that is nil.
+// fetch sends the probe r once to r.agent. It decodes the response into out, unless out is nil.
 func (r *request) fetch(ctx context.Context, conns *connections, out any) error {
 	return newAttempt(ctx, r, r.agent).fetch(conns, out)
 }
 
-// fetch is request.fetch for an attempt that has begun. The error names the request.
+// fetch carries out a probe's attempt, and decodes the response into out, unless out is nil. If out
+// is a *[]byte, it receives the raw body. Errors include the probe's method and URL.
 func (a *attempt) fetch(conns *connections, out any) error {
 	defer a.end()
 	req := a.request
@@ -67,7 +71,9 @@ func (a *attempt) fetch(conns *connections, out any) error {
 	defer closeBody(res)
 	a.log(res, err)
 	if err == nil && req.isNeverFromServer(res.Header, req.contentOf(res)) {
-		if req.route.neverSends != 0 { // For other routes, a header is the only sign.
+		// Remember that the agent is stopping only if the route table rules out this response. For
+		// other routes, the only evidence is a header.
+		if req.route.neverSends != 0 {
 			a.agent.noteStopping()
 		}
 		err = failure{error: errStopping, temporary: true}
@@ -93,8 +99,9 @@ func (a *attempt) fetch(conns *connections, out any) error {
 	return nil
 }
 
-// showsOutage reports whether the error of a probe says that the agent or its leader cannot be reached. A probe that is refused or dropped says nothing:
-// a proxy may limit the rate of requests, or forward only some paths.
+// showsOutage reports whether a probe's error means that the agent or its leader is unreachable. A
+// rate limit, a closed connection or a proxy's 404 does not count, because a proxy may reject
+// probes while it forwards other requests.
 func showsOutage(err error) bool {
 	return errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrTooManyRequests) && !agentconn.IsLost(err) && !isProxyNotFound(err)
 }

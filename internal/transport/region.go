@@ -6,17 +6,31 @@ import (
 	"strings"
 )
 
-// region decides which agents may get the requests of a Client, and with them its token. An agent of another region or cluster would answer for its own, and
-// may register jobs there even if the request names a region.
+// A region decides which agents may receive a Client's requests, and thus its token. An agent of
+// another region or cluster would answer with its own data, and might register jobs there even if
+// the request names a region.
 type region struct {
-	given     []*agent   // the addresses that the program has given
-	name      string     // by the options of the Client; empty if they have none
-	discovery *Discovery // nil without WithDiscovery
+	// given holds the agents at the addresses that the program configured, in order.
+	given []*agent
 
-	// These are guarded by monitor.mu.
-	agents  []*agent // those that can be used: with WithDiscovery the servers, and always the given addresses
-	servers []string // the addresses of the servers, as they stand in Raft; nil until an agent has named them
-	source  *agent   // the agent that has named them
+	// name is the region's name according to the Client's options, or "" if they do not name one.
+	name string
+
+	// discovery is nil unless WithDiscovery is used.
+	discovery *Discovery
+
+	// The remaining fields are guarded by monitor.mu.
+
+	// agents lists the candidates for requests: the discovered servers, if any, and the given
+	// agents.
+	agents []*agent
+
+	// servers holds the Raft addresses of the region's servers. It is nil until an agent has
+	// reported them.
+	servers []string
+
+	// source is the agent that reported the list of servers.
+	source *agent
 }
 
 func newRegion(config *Config, tlsName string) region {
@@ -28,8 +42,9 @@ func newRegion(config *Config, tlsName string) region {
 	return reg
 }
 
-// regionName returns the name of the region that the agents are expected to be in, or "". The name in their certificates takes precedence, because WithRegion
-// can also name a region that they pass requests on to.
+// regionName returns the name of the region that the agents are expected to be in, or "" if it is
+// unknown. The name expected in their certificates takes precedence over WithRegion, which may name
+// a region that the agents merely forward requests to.
 func regionName(config *Config, tlsName string) string {
 	if !nomadName.MatchString(tlsName) {
 		return config.Region
@@ -42,7 +57,8 @@ func regionName(config *Config, tlsName string) string {
 
 func (g *region) isKnown() bool { return g.servers != nil }
 
-// verify returns nil if an agent may get requests, by its last probe result, or else why it may not.
+// verify returns nil if an agent's last probe result allows it to receive requests. Otherwise it
+// returns the reason why the agent is not trusted.
 func (g *region) verify(agent *agent, isInUse bool) error {
 	switch {
 	case g.isDefinedBy(agent, isInUse), !g.isKnown() && agent.status.isInRegion:
@@ -57,8 +73,11 @@ func (g *region) verify(agent *agent, isInUse bool) error {
 	return nil
 }
 
-// isDefinedBy reports whether an agent needs no proof, because the program has chosen it to say what the region is. At first that is the first address, and
-// then the given address in use. With WithDiscovery the first address stays so, because it is all that is left if the servers are replaced between two requests.
+// isDefinedBy reports whether an agent is trusted to define the region, and so needs no
+// verification. Until the servers are known, only the first address is trusted. After that, the
+// agent in use is trusted, unless it is a discovered server. With WithDiscovery, the first address
+// remains trusted on the same condition, because it is the only way back to the cluster if all
+// servers are replaced between two requests.
 func (g *region) isDefinedBy(agent *agent, isInUse bool) bool {
 	isFirst := agent == g.given[0]
 	switch {
@@ -70,8 +89,10 @@ func (g *region) isDefinedBy(agent *agent, isInUse bool) bool {
 	return isInUse || isFirst && g.discovery != nil
 }
 
-// namesKnownServer reports whether an agent names one of the servers of the region. For a discovered one it is not enough to name itself: so does a server of
-// another cluster that has been given the same IP address. That holds unless the region is so small that one server which leaves can leave it alone.
+// namesKnownServer reports whether an agent lists one of the region's known servers among its
+// peers. A discovered agent must list a server other than itself, because a server of another
+// cluster that inherited the IP address would list itself too. Regions with one or two servers are
+// exempt, because a server there may well be the only one left.
 func (g *region) namesKnownServer(agent *agent) bool {
 	needsOther := agent.isDiscovered && len(g.servers) > 2
 	return slices.ContainsFunc(agent.status.servers, func(server string) bool {
@@ -79,10 +100,13 @@ func (g *region) namesKnownServer(agent *agent) bool {
 	})
 }
 
-// verifyAtStart decides about an agent while the first address has not said what the region is, because it is down or has not joined yet.
+// verifyAtStart verifies an agent while the region's servers are still unknown, because the first
+// address is down or has not joined a cluster yet.
 //
-// No other address must contradict the agent. That is not enough if the options name another region than its own, or while the first address may only be slow.
-// Then the first address must be one of its servers, or most addresses must agree with it.
+// The agent is rejected if another configured address reports an entirely different set of servers.
+// More evidence is needed if the options name a region, or if the first address may just be slow.
+// In those cases the agent must list the first address among its servers, or a majority of the
+// addresses must agree with it.
 func (g *region) verifyAtStart(agent *agent) error {
 	first := g.given[0]
 	agreeing := 1
@@ -111,11 +135,14 @@ func overlap(servers, others []string) bool {
 	return slices.ContainsFunc(servers, func(server string) bool { return slices.Contains(others, server) })
 }
 
-// learn takes the servers that a verified agent has named for those of the region. A server that has been removed sees no leader, and still names the servers
-// of that time.
+// learn replaces the region's list of servers with the list that a verified agent reported. It
+// ignores an agent that sees no leader, because a server that was removed from the cluster keeps
+// reporting its old peers. The exception is the first address while no servers are known.
 func (g *region) learn(agent *agent) {
 	servers := agent.status.servers
-	if !g.isKnown() && agent.status.serversErr != nil && agent.status.leader != "" { // One server is enough to tell the region from others.
+	if !g.isKnown() && agent.status.serversErr != nil && agent.status.leader != "" {
+		// The peers could not be read, but the leader's address alone is enough to identify the
+		// region.
 		servers = []string{agent.status.leader}
 	}
 	isCurrent := agent.status.leader != "" || !g.isKnown() && agent == g.given[0]
@@ -138,7 +165,8 @@ func (g *region) learn(agent *agent) {
 	}
 }
 
-// unavailable says why an agent cannot be used. That can change, as when the first address is back.
+// unavailable returns an error that explains why an agent cannot be used. It matches
+// ErrUnavailable, because the situation can change, for example when the first address recovers.
 func unavailable(agent *agent, format string, args ...any) error {
 	return newRequestError("nomad: "+agent.url.String()+" "+fmt.Sprintf(format, args...), ErrUnavailable)
 }

@@ -8,17 +8,17 @@ import (
 	"sync/atomic"
 )
 
-// warnings records which mistakes in its setup a Client has logged. These mistakes turn off retries
-// or failover without making a request fail, so nothing else would show them. Each is logged once
-// for a Client and all of its copies.
+// warnings records which configuration mistakes a Client has already logged. These mistakes disable
+// retries or failover without making any request fail, so they would otherwise go unnoticed. Each
+// is logged once for a Client and all of its copies.
 type warnings struct {
 	unknownAddress atomic.Bool
 	refusedProbe   atomic.Bool
 }
 
-// warnOfUnknownAddress logs that a request for Nomad's API is going to an address that the Client
-// was not given. The official client asks nodes directly for files and logs, which is no mistake,
-// and neither is a health check of another agent.
+// warnOfUnknownAddress logs a warning if an API request goes to an address that the Client was not
+// configured with. It makes exceptions for requests to nodes, which the official client contacts
+// directly for files and logs, and for health checks of other agents.
 func (w *warnings) warnOfUnknownAddress(req *request) {
 	isDeliberate := strings.HasPrefix(req.path, nodePrefix) || req.path == healthPath
 	if !strings.HasPrefix(req.path, "/v1/") || isDeliberate || !isFirstWarning(&w.unknownAddress, req.config) {
@@ -30,8 +30,9 @@ func (w *warnings) warnOfUnknownAddress(req *request) {
 		"address", req.original.URL.Scheme+"://"+req.original.URL.Host, "known", req.config.Address())
 }
 
-// warn logs a warning in the background, because the program's logger must not run under mu. Requests
-// wait for it before they choose an agent, so a program finds it in its log when its call returns.
+// warn logs a warning in a new goroutine, because the program's logger must not be called with m.mu
+// held. Requests wait for pending warnings before they choose an agent, so the warning is in the
+// log by the time the call returns.
 func (m *monitor) warn(config *Config, message string, args ...any) {
 	m.pendingWarnings++
 	go func() {
@@ -54,13 +55,14 @@ func (m *monitor) warnOfRefusedProbe(config *Config, err error) {
 		"error", err)
 }
 
-// isFirstWarning reports whether a warning has yet to be logged, and notes that it is being logged.
-// A copy of the Client without a logger must not use up the warning.
+// isFirstWarning reports whether a warning should be logged now, and if so, sets hasWarned. It
+// returns false for a Client without a logger, so that a copy with a logger can still log the
+// warning.
 func isFirstWarning(hasWarned *atomic.Bool, config *Config) bool {
 	return config.Logger.Handler() != slog.DiscardHandler && !hasWarned.Swap(true)
 }
 
-// isDeniedByProxy reports whether a probe has failed because a proxy wants other credentials.
+// isDeniedByProxy reports whether err is a response with which a proxy denied access to a probe.
 func isDeniedByProxy(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	if !ok || response.hasMark || strings.HasPrefix(response.Address, "unix://") {
@@ -69,7 +71,7 @@ func isDeniedByProxy(err error) bool {
 	return response.StatusCode == http.StatusForbidden || lacksPassword(err)
 }
 
-// lacksPassword reports whether an error is a response that asks for a user and password.
+// lacksPassword reports whether err is a response that asks for a user name and password.
 func lacksPassword(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && (response.StatusCode == http.StatusUnauthorized || response.StatusCode == http.StatusProxyAuthRequired)
