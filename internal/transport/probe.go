@@ -13,64 +13,73 @@ import (
 	"github.com/nomad-go/nomad/internal/lenient"
 )
 
-// stale is the query with which a server answers by itself, also without a leader.
+// stale is the query parameter that lets a server answer from its own state, even without a leader.
 const stale = "stale=true"
 
-// newProbe makes a GET request that the Transport sends by itself, for the agent's own region. Its header tells it from the program's requests, for the logs
-// of a proxy and for nomadtest.
+// newProbe returns a probe for the agent's own region. A probe is a GET request that the Transport
+// sends by itself. It carries a header that lets proxy logs and nomadtest distinguish it from the
+// program's requests.
 func newProbe(config *Config, path, query string) *request {
-	req := &http.Request{Method: http.MethodGet, URL: &url.URL{RawQuery: query}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}}
-	req.Header.Set(agentconn.ProbeHeader, "true")
+	httpReq := &http.Request{Method: http.MethodGet, URL: &url.URL{RawQuery: query}, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}}
+	httpReq.Header.Set(agentconn.ProbeHeader, "true")
 	if config.Compression {
-		req.Header.Set("Accept-Encoding", "gzip")
+		httpReq.Header.Set("Accept-Encoding", "gzip")
 	}
-	probe := newRequest(config, req, path, &Options{OwnRegion: true, MaxSize: SmallResponse, Endpoint: Endpoint{Path: path}})
-	probe.namespace, probe.isProbe = "", true
+	probe := newRequest(config, httpReq, path, &Options{OwnRegion: true, MaxSize: SmallResponse, Endpoint: Endpoint{Path: path}})
+	probe.namespace = ""
+	probe.isProbe = true
 	return probe
 }
 
-// newProbe makes a probe on behalf of a request. It is for the same region, and has the same token and headers, which a proxy may require.
+// newProbe returns a probe to be sent on behalf of r. It has the same region and token as r, and
+// also the same headers, because a proxy may require them.
 func (r *request) newProbe(path, query string) *request {
 	probe := newProbe(r.config, path, query)
-	probe.region, probe.ownToken = r.targetRegion(), r.ownToken
+	probe.region = r.targetRegion()
+	probe.callerToken = r.callerToken
 	for name, values := range r.original.Header {
-		if !aboutContent.MatchString(name) {
+		if !perRequestHeader.MatchString(name) {
 			probe.original.Header[name] = slices.Clone(values)
 		}
 	}
 	return probe
 }
 
-// aboutContent matches the headers that belong to one request, and not to its sender.
-var aboutContent = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
+// perRequestHeader matches the names of headers that describe one particular request rather than
+// its sender. They are not copied to probes.
+var perRequestHeader = regexp.MustCompile(`(?i)^(content-|accept|if-|range$|expect$|connection$|upgrade$|sec-websocket-|idempotency-key$)`)
 
-// newTokenProbe makes a probe with a token, for the agent that has responded to a request.
+// newTokenProbe returns a probe that presents the given token to the last agent that r was sent to.
 func (r *request) newTokenProbe(path, token string) *request {
 	probe := newProbe(r.config.withToken(token), path, "")
-	probe.agent, probe.region = r.agent, r.config.Region
+	probe.agent = r.agent
+	probe.region = r.config.Region
 	return probe
 }
 
-// fetch sends a probe to its agent once, and decodes the response into out unless that is nil.
+// fetch sends the probe r once to r.agent. It decodes the response into out, unless out is nil.
 func (r *request) fetch(ctx context.Context, conns *connections, out any) error {
 	return newAttempt(ctx, r, r.agent).fetch(conns, out)
 }
 
-// fetch is request.fetch for an attempt that has begun. The error names the request.
+// fetch carries out a probe's attempt, and decodes the response into out, unless out is nil. If out
+// is a *[]byte, it receives the raw body. Errors include the probe's method and URL.
 func (a *attempt) fetch(conns *connections, out any) error {
 	defer a.end()
-	r := a.request
+	req := a.request
 	res, err := a.exchange(conns)
 	defer closeBody(res)
 	a.log(res, err)
-	if err == nil && r.noServerSends(res.Header, r.contentOf(res)) {
-		if r.route.neverSends != 0 { // For other routes, a header is the only sign.
+	if err == nil && req.isNeverFromServer(res.Header, req.contentOf(res)) {
+		// Remember that the agent is stopping only if the route table rules out this response. For
+		// other routes, the only evidence is a header.
+		if req.route.neverSends != 0 {
 			a.agent.noteStopping()
 		}
 		err = failure{error: errStopping, temporary: true}
 	}
 	if err != nil {
-		return r.wrap(err)
+		return req.wrap(err)
 	}
 	body := res.Body.(*bufferedBody).buffer.Bytes()
 	switch out := out.(type) {
@@ -80,18 +89,19 @@ func (a *attempt) fetch(conns *connections, out any) error {
 		*out = slices.Clone(body)
 		return nil
 	}
-	err = lenient.CheckValues(body, r.MaxSize)
+	err = lenient.CheckValues(body, req.MaxSize)
 	if err == nil {
 		err = lenient.Decode(body, out)
 	}
 	if err != nil {
-		return r.wrap(fmt.Errorf("%w: status %d, content type %q: %w", ErrInvalidResponse, res.StatusCode, res.Header.Get("Content-Type"), err))
+		return req.wrap(fmt.Errorf("%w: status %d, content type %q: %w", ErrInvalidResponse, res.StatusCode, res.Header.Get("Content-Type"), err))
 	}
 	return nil
 }
 
-// showsOutage reports whether the error of a probe says that the agent or its leader cannot be reached. A probe that is refused or dropped says nothing:
-// a proxy may limit the rate of requests, or forward only some paths.
+// showsOutage reports whether a probe's error means that the agent or its leader is unreachable. A
+// rate limit, a closed connection or a proxy's 404 does not count, because a proxy may reject
+// probes while it forwards other requests.
 func showsOutage(err error) bool {
 	return errors.Is(err, ErrUnavailable) && !errors.Is(err, ErrTooManyRequests) && !agentconn.IsLost(err) && !isProxyNotFound(err)
 }
