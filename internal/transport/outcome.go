@@ -43,7 +43,15 @@ func (r *request) mayFailAfterWriting(response *StatusError) bool {
 		// text of an error.
 		return response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusInternalServerError
 	}
-	return r.route.agentsResend && response.Is(ErrUnavailable)
+	return r.isProxyDenial(response) || r.route.agentsResend && response.Is(ErrUnavailable)
+}
+
+// isProxyDenial reports whether a response is a 403 that has neither the mark nor the message with
+// which its agent refuses a token. A proxy can send that status in place of Nomad's response, and a
+// denied request is otherwise tried again at the other agents.
+func (r *request) isProxyDenial(response *StatusError) bool {
+	lacksMark := !response.hasMark && r.agent != nil && r.agent.hasMark.Load()
+	return response.StatusCode == http.StatusForbidden && lacksMark && !isRefusalMessage(response.Message)
 }
 
 // notForwarded lists the statuses with which a proxy rejects a request without forwarding it. Other

@@ -2,6 +2,7 @@ package transport_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -74,6 +75,23 @@ func TestWriteIsNotResentAfterLateFailure(t *testing.T) {
 			agent.Inject(fail, nomadtest.On("/v1/jobs"))
 			assert.ErrorIs(t, put(t.Context(), client), nomad.ErrOutcomeUnknown, name)
 			assert.Len(t, agent.Requests(), 1, name)
+		})
+	}
+}
+
+// A denied write goes to the other agents, so a proxy's 403 must not pass for one of Nomad.
+func TestWriteIsNotResentAfterDenialOfProxy(t *testing.T) {
+	for body, isRefusal := range map[string]bool{"Forbidden": false, `{"message":"blocked"}`: false, "Permission denied": true} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster, client := three(t, nomad.WithToken(nomadtest.ManagementToken))
+			for _, agent := range cluster.Agents() {
+				agent.Inject(nomadtest.Status(http.StatusForbidden, body), nomadtest.On("/v1/jobs"))
+			}
+			for _, err := range []error{put(t.Context(), client), nomad.Classify(postAsOthers(client))} {
+				assert.ErrorIs(t, err, nomad.ErrPermissionDenied, body)
+				assert.Equal(t, !isRefusal, errors.Is(err, nomad.ErrOutcomeUnknown), body)
+			}
+			assert.Equal(t, isRefusal, len(cluster.Agent("server-2").Requests()) > 0, body)
 		})
 	}
 }

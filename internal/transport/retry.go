@@ -294,7 +294,10 @@ func (s *retrier) failOver(ctx context.Context, last result) *agent {
 	// Pick the agent before reserving budget, because a reservation could expire while pickOther
 	// waits for probes.
 	next, reasons := s.monitor.pickOther(ctx, req, s.tried)
-	if next != nil && s.canAffordFailover(ctx, last.err) {
+	if next != nil {
+		if !s.canAffordFailover(ctx, last.err) {
+			return nil
+		}
 		return next
 	}
 	if s.outcome.res == nil {
