@@ -421,3 +421,16 @@ func TestWriteIsSentOnce(t *testing.T) {
 		t.Errorf("the write was sent %d times; want once", n)
 	}
 }
+
+// With the local agent down, its list of servers must not be set at another agent.
+func TestSetServersDoesNotFailOver(t *testing.T) {
+	other := startAgent(t)
+	client := newClient(t, &api.Config{Address: deadAddress(t) + "," + other.URL}, nomad.WithRetries(0))
+	listJobs(t, client)
+	if err := client.Agent().SetServers([]string{"192.0.2.1:4647"}); !errors.Is(err, nomad.ErrUnavailable) {
+		t.Errorf("got %v, want ErrUnavailable", err)
+	}
+	if other.last("/v1/agent/servers") != nil {
+		t.Error("the other agent has received the call")
+	}
+}
