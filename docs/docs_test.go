@@ -115,8 +115,8 @@ const designNote = "../internal/transport/README.md"
 var numbers = map[string][]struct{ text, dir, constant string }{
 	"limits.md": {
 		{"a call with its retries | %s |", "..", "DefaultTimeout"},
-		{"silence in a log or profile | %s |", "..", "stallLimit"},
-		{"silence in an event stream | %s,", "../internal/transport", "eventLimit"},
+		{"before a log or profile fails | %s |", "..", "stallLimit"},
+		{"before an event stream fails | %s,", "../internal/transport", "eventLimit"},
 		{"a new connection, with its TLS handshake | %s |", "../internal/agentconn", "dialTimeout"},
 		{"slow requests and streams | %s |", "..", "DefaultMaxConns"},
 		{"An agent accepts %s connections", "../nomadtest", "DefaultMaxConns"},
@@ -125,8 +125,8 @@ var numbers = map[string][]struct{ text, dir, constant string }{
 		{"any other response | %s |", "../internal/transport", "SmallResponse"},
 		{"longer ones are split | %s |", "..", "maxLine"},
 		{"`LogStream.Entries` | %s |", "..", "maxEntry"},
-		{"retries of a request | %s |", "..", "DefaultRetries"},
-		{"`/v1/status/peers`: every %s", "../internal/transport", "probeInterval"},
+		{"can try all agents | %s |", "..", "DefaultRetries"},
+		{"It does so every %s", "../internal/transport", "probeInterval"},
 		{"| sees no leader | %s |", "../internal/transport", "electionGrace"},
 		{"After %s failed retries", "../internal/transport", "budgetSize"},
 	},
