@@ -14,8 +14,8 @@ import (
 type agent struct {
 	url *url.URL
 
-	// hasMark is set once a response from this address has carried Nomad's mark, the Vary header
-	// that distinguishes an agent's responses from a proxy's.
+	// hasMark is set once a response from this address has had the header "Vary: Accept-Encoding",
+	// which distinguishes an agent's responses from a proxy's.
 	hasMark atomic.Bool
 
 	// hasSucceeded is set once a response has had status 200. It is maintained only while hasMark
@@ -43,8 +43,8 @@ type agent struct {
 	// servedAt is the time at which a request last succeeded at this agent.
 	servedAt time.Time
 
-	// timedOutAt records the last call that timed out at this agent. It holds the time at which
-	// that call started to wait.
+	// timedOutAt is the time at which the most recent call that timed out at this agent had started
+	// to wait for it.
 	timedOutAt time.Time
 
 	// notFoundAt is the time at which the last probe ended, if the response had status 404.
@@ -54,7 +54,8 @@ type agent struct {
 	// hasFailed is set if a request has failed since the last probe began.
 	hasFailed bool
 
-	// seemsDown is set if the last failure was neither a response from Nomad nor a rate limit.
+	// seemsDown is set if the last failure suggests that the agent is not running, because it was
+	// neither an error response from Nomad nor a rate limit.
 	seemsDown bool
 
 	// isDiscovered is set if the address was found in the list of Raft peers. Once that server has
@@ -117,7 +118,8 @@ func (a *agent) silence(since, now time.Time) time.Duration {
 
 // lateThreshold returns how long a response from the agent may take before it counts as late. The
 // threshold grows with the agent's latency, as measured by the last probe. The latency is rounded
-// down, because one extra millisecond could delay the monitor's reaction by a whole tick.
+// down, because the monitor checks the threshold only at intervals, and one extra millisecond could
+// make it wait for the next check.
 func (a *agent) lateThreshold() time.Duration {
 	return min(lateAfter+a.lastProbeTime().Truncate(sharedProbeWindow), longTick)
 }
@@ -149,8 +151,8 @@ func (a *agent) expectedProbeTime() time.Duration {
 
 // isServing reports whether a request can be sent to the agent without waiting for the result of a
 // running probe. That requires that the probe is not overdue, and that the agent has served a
-// request recently. The second condition is waived if the program configured the address and the
-// request is too close to its deadline to wait.
+// request recently. If the request is too close to its deadline to wait, an agent at a configured
+// address does not need a recent success.
 func (a *agent) isServing(req *request) bool {
 	if a.isSuspect() || a.hasIgnoredProbe(a.expectedProbeTime()) {
 		return false
@@ -213,9 +215,9 @@ func (m *monitor) probeAgent(agent *agent, maxAge time.Duration) {
 	})
 }
 
-// checkForRefusal logs a warning if a proxy refuses the probes of an agent. A proxy also responds
-// with 404 when it has no healthy server, so that status counts as a refusal only if a request
-// succeeded between two probes that got it.
+// checkForRefusal logs a warning if a proxy refuses the probes of an agent. A 404 is ambiguous,
+// because a proxy also sends it when it has no healthy server. It therefore counts as a refusal
+// only if two probes in a row got a 404, and another request succeeded between them.
 func (m *monitor) checkForRefusal(agent *agent) {
 	err := agent.probe.err
 	servedBetween := !agent.notFoundAt.IsZero() && agent.servedAt.After(agent.notFoundAt)

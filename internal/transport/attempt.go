@@ -67,8 +67,8 @@ func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result
 	req.wasNomadConfirmed = t.monitor.isNomadConfirmed(req.config)
 	t.monitor.watch(attempt)
 	// The methods of package nomad put the timeout into their context, but external clients do not.
-	// Apply it here to blocking queries, and to requests that configure one agent, which the
-	// monitor does not cancel when that agent hangs.
+	// Apply it here to blocking queries and to requests that configure one agent. The latter never
+	// fail over, so nothing else would end them if that agent hangs.
 	if !req.isFromLibrary && (req.blocking > 0 || req.isAboutOneAgent && req.route.configuresAgent) {
 		left := req.timeout() - time.Since(req.began)
 		defer time.AfterFunc(left, func() { attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()}) }).Stop()
@@ -126,8 +126,8 @@ func (a *attempt) exchange(conns *connections) (*http.Response, error) {
 }
 
 // examine performs the checks that need more than the response itself. It detects an agent that is
-// shutting down, finds out whether a missing region or server exists, and waits for a stream to
-// begin.
+// shutting down, finds out whether a region or server that Nomad could not find is down or does not
+// exist, and waits for a stream to begin.
 func (t *Transport) examine(attempt *attempt, res *http.Response, failed error) (*http.Response, error) {
 	req := attempt.request
 	if t.isFromStoppingAgent(attempt, res) {

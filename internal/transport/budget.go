@@ -14,8 +14,8 @@ import (
 // budgetSize is the number of failed retries that a full budget allows.
 const budgetSize = 100
 
-// budgetWait is how long a call waits for a budget that other calls have reserved, before it
-// considers going ahead or giving up.
+// budgetWait is how long a call waits for a budget that other calls have reserved, before
+// awaitBudget decides whether the call may be retried without a reservation.
 const budgetWait = 2 * time.Second
 
 // budgets holds the retry budgets, which keep retries from multiplying the load on a struggling
@@ -62,7 +62,8 @@ func (b *budgets) isMostlyUnspent(req *request) bool {
 
 // reserve sets aside one retry of the request's budget. Without reservations, every call in a burst
 // could be retried before the first of those retries has failed and been charged. The reservation
-// lasts until release is called, or at most for maxHold, after which the retry is probably working.
+// lasts until release is called, or at most for maxHold, because a retry that has not failed by
+// then will probably succeed.
 //
 // If no reservation is possible, release is nil, and isEmpty reports whether the budget is used up
 // rather than temporarily reserved by other calls.
@@ -115,8 +116,8 @@ func (b *budgets) spend(key budgetKey) {
 }
 
 // canAffordFailover reports whether the budget allows an attempt at another agent. If other calls
-// have reserved the budget, a request that can wait for a regular retry skips the failover instead
-// of waiting for it.
+// have reserved the budget, a request that can be retried after a backoff skips the failover
+// instead of waiting for the budget.
 func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	if isUnsent(err) || wasAbandoned(err) {
 		return true
@@ -133,9 +134,9 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	return s.release != nil
 }
 
-// canAffordRetry reports whether the budget allows a retry. A request that has outlasted an outage
-// or an election always gets one, because failures at the start of the outage may have emptied the
-// budget.
+// canAffordRetry reports whether the budget allows a retry. A request gets one retry without budget
+// if an outage or an election has ended since it began, because failures at the start of the outage
+// may have emptied the budget.
 func (s *retrier) canAffordRetry(ctx context.Context) bool {
 	if wasAbandoned(s.outcome.err) {
 		return true

@@ -14,9 +14,9 @@ import (
 // http.Request cannot express. After the request has been sent, the Call creates errors that name
 // the agent which received it.
 //
-// The request's URL must begin with the first address, and the caller must put the timeout into the
-// context. The Transport follows redirects for such a request. It treats the request's headers as
-// secrets, and does not look for an ACL token in them.
+// The request's URL must begin with the Client's first configured address, and its context must
+// already carry the timeout. For a request that has a Call, the Transport follows redirects, treats
+// the headers as secrets, and does not search them for an ACL token.
 type Call struct {
 	Options
 
@@ -48,9 +48,9 @@ type Options struct {
 	// must arrive before the attempt counts as a success. It is not called for an error response.
 	BeginStream func(ctx context.Context, res *http.Response) error
 
-	// Query holds the values from which the URL's query was encoded. It is needed because encoding
-	// drops a name without values, and such a name prevents the Client's namespace or region from
-	// being added.
+	// Query holds the values from which the URL's query was encoded. A caller can set "namespace"
+	// or "region" to an empty list to keep the Client's default from being added. The encoded query
+	// does not show that, because encoding drops a name without values.
 	Query url.Values
 
 	// Endpoint is used to classify the request's error responses.

@@ -124,8 +124,8 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 }
 
 // isFromProxy reports whether a response appears to come from a proxy, because it lacks the headers
-// that the Client expects from this agent. It is always false for a unix socket, because the task
-// API does not send Nomad's mark.
+// that the Client expects from this agent. It is always false for a unix socket, because Nomad's
+// task API does not send the Vary header that identifies an agent.
 func (r *request) isFromProxy(header http.Header) bool {
 	if r.agent == nil || r.acceptsNotFound || r.config.Socket != "" {
 		return false
@@ -135,9 +135,9 @@ func (r *request) isFromProxy(header http.Header) bool {
 }
 
 // isUnmarkedRefusal reports whether a 404 in response to a write should be attributed to Nomad
-// although it lacks Nomad's mark. That is the case if the agent's successful responses lack the
-// mark too, and the message does not look like a proxy's. The Transport has to decide from these
-// signs, because it cannot repeat the write to find out.
+// although it lacks the Vary header that agents add. That is the case if the successful responses
+// from this address lack the header too, and the message does not look like a proxy's. The
+// Transport has to decide from these signs, because it cannot repeat the write to find out.
 func (r *request) isUnmarkedRefusal(message string) bool {
 	neverMarks := r.agent.hasSucceeded.Load() && !r.agent.hasMark.Load()
 	return r.repeat != always && neverMarks && message != noRoute && !strings.HasPrefix(message, "<")
@@ -156,8 +156,8 @@ func isTaskAPIFailure(err error) bool {
 	return ok && strings.EqualFold(response.Message, taskAPIFailure)
 }
 
-// addNote attaches one of the Transport's findings to the error, and classifies the error again
-// with that note included.
+// addNote adds a note, such as regionIsDown, to the error, and classifies the error again with that
+// note included.
 func (e *StatusError) addNote(note string) {
 	e.Kinds, _ = new(Endpoint).Classify(e.StatusCode, e.Message+": "+note)
 	e.Hint = note

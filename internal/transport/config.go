@@ -23,7 +23,8 @@ type Config struct {
 	Discovery *Discovery
 
 	// ServerName is the name to expect in the agent's certificate. It overrides the name in the TLS
-	// configuration if that has Nomad's form, such as server.global.nomad.
+	// configuration only if that name is one of Nomad's standard names, such as
+	// server.global.nomad.
 	ServerName string
 
 	// HasCertFiles is set if the certificates are read from files, which may be replaced at any
@@ -57,7 +58,7 @@ type Config struct {
 	PublicError func(*StatusError) error
 }
 
-// Address returns the first address in a form that is suitable for messages.
+// Address returns the first configured address in a form that is suitable for messages.
 func (c *Config) Address() string {
 	if c.Socket != "" {
 		return "unix://" + c.Socket
@@ -66,7 +67,7 @@ func (c *Config) Address() string {
 }
 
 // display returns an agent's address in a form that is suitable for messages. For a nil agent it
-// returns the first address.
+// returns the first configured address.
 func (c *Config) display(agent *agent) string {
 	if agent == nil || c.Socket != "" {
 		return c.Address()
@@ -124,7 +125,8 @@ func (c *Config) hasHeaders() bool { return len(c.Header) > len(c.withoutHeaders
 
 // Discovery holds the settings of WithDiscovery.
 type Discovery struct {
-	// Port is the HTTP port of the servers. If it is 0, the port of the first address is used.
+	// Port is the HTTP port of the servers. If it is 0, the port of the first configured address is
+	// used.
 	Port int
 }
 

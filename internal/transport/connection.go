@@ -128,8 +128,9 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 // its agent when it cannot connect to a node directly.
 type otherHostKey struct{}
 
-// tlsConfig returns the TLS configuration for a new connection. If name is not empty, it replaces a
-// configured server name of Nomad's form, such as server.global.nomad.
+// tlsConfig returns the TLS configuration for a new connection. If name is not empty, it replaces
+// the configured server name, provided that this is one of Nomad's standard names, such as
+// server.global.nomad.
 func (c *connections) tlsConfig(name string) *tls.Config {
 	config := c.config.TLS().Clone()
 	config.MinVersion = max(config.MinVersion, tls.VersionTLS12)
@@ -180,8 +181,8 @@ func (c *connections) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 // A connectionError is an error that a custom transport returned after it had obtained a
-// connection. Such an error counts as temporary unless it is known to be permanent, which avoids
-// listing the errors of HTTP/2 and other protocols.
+// connection. It counts as temporary unless it is known to be permanent, so that this package does
+// not need a list of the temporary errors of HTTP/2 and other protocols.
 type connectionError struct{ error }
 
 func (e connectionError) Unwrap() error { return e.error }

@@ -64,10 +64,11 @@ type StatusError struct {
 	// Kinds lists the sentinel errors that this error matches.
 	Kinds []error
 
-	// note is a finding of the Transport that the message does not state, such as regionIsDown.
+	// note is something that the Transport has found out and that Nomad's message does not say,
+	// such as regionIsDown.
 	note string
 
-	// hasMark is set if the response carried Nomad's mark, the Vary header that agents add.
+	// hasMark is set if the response had the header "Vary: Accept-Encoding", which agents add.
 	hasMark bool
 
 	// isFromProxy is set for a 404 that is attributed to a proxy and not to Nomad.
@@ -92,7 +93,8 @@ func (e *StatusError) Error() string {
 	if e.Hint != "" {
 		builder.WriteString(": " + e.Hint)
 	}
-	// Without this addition, an error that has another meaning too would read like a refusal.
+	// Say that the outcome is unknown. If the error also matches another sentinel error, its
+	// message alone would suggest that the write was rejected.
 	if e.Is(ErrOutcomeUnknown) && len(e.Kinds) > 1 {
 		builder.WriteString(": " + outcomeUnknown)
 	}
@@ -170,7 +172,7 @@ func (f failoverErrors) Unwrap() error { return f[0] }
 var errAgentSwitched = errors.New("nomad: another agent is in use")
 
 // errLocalAgentIsBack is the reason that is logged when the Client switches from a working agent
-// back to the client agent at the first address.
+// back to the client agent at the first configured address.
 var errLocalAgentIsBack = errors.New("nomad: the client agent at the first address works again")
 
 // errNewLeader is the cause with which the monitor cancels an attempt that the agent may have

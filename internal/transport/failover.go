@@ -10,7 +10,8 @@ import (
 
 const (
 	// probeInterval is how long the agent in use receives requests before it is probed again. It is
-	// shorter than the time that an isolated server takes to list the other servers as failed.
+	// short enough for the Client to leave an isolated server before that server starts to list the
+	// other servers as failed.
 	probeInterval = 10 * time.Second
 
 	// hungAfter is how long an agent may stay silent during a probe before it is considered hung.
@@ -44,8 +45,8 @@ const (
 )
 
 // neededRank returns the lowest rank that an agent must have to serve the request. Streams and
-// blocking queries always need an agent that sees a leader, because other agents receive no
-// updates.
+// blocking queries always need an agent that sees a leader, because an agent without a leader
+// receives no updates.
 func (r *request) neededRank() rank {
 	if r.needsLeader() || r.mayTakeLong() {
 		return seesLeader
@@ -147,8 +148,8 @@ func (m *monitor) pickOther(ctx context.Context, req *request, tried []*agent) (
 }
 
 // isRecentAt returns a function that reports whether a probe's result is still valid at the given
-// time. A probe that got no response expires sooner, so that a request does not give up on an agent
-// that may have recovered.
+// time. The result of a probe that got no response expires sooner, so that a request does not give
+// up on an agent that may have recovered.
 func isRecentAt(at time.Time) func(*probe) bool {
 	return func(probe *probe) bool {
 		if probe.gotNoResponse() {
@@ -188,7 +189,8 @@ func (m *monitor) best(except []*agent, isCurrent func(*probe) bool) (best *agen
 }
 
 // compareAgents switches to another agent if the agent in use does not respond or sees no leader,
-// and the other agent does better. It also returns to a local client agent that has recovered.
+// and the other agent ranks higher. It also switches back to the first configured address if that
+// is a client agent which has recovered.
 func (m *monitor) compareAgents() {
 	m.returnToLocalAgent()
 	current := m.inUse.Load()
@@ -201,8 +203,8 @@ func (m *monitor) compareAgents() {
 
 // compareSilent handles an agent in use whose probe is late. It probes the other agents, and
 // switches if the silent agent is hung. If a call has already timed out at the silent agent, it
-// switches as soon as an agent with a leader responds, because all of the program's calls may have
-// timeouts shorter than hungAfter.
+// switches as soon as an agent with a leader responds. Otherwise a program whose timeouts are all
+// shorter than hungAfter might never fail over.
 func (m *monitor) compareSilent(current *agent) {
 	beganLater := func(probe *probe) bool { return !probe.resultBegan.Before(current.probe.began) }
 	best, bestRank, isSettled := m.best([]*agent{current}, beganLater)
@@ -296,8 +298,9 @@ func (m *monitor) learnFrom(current *agent) {
 }
 
 // reviewAgent checks the agent that an attempt is waiting for. It probes the agent if the response
-// is late, at intervals that grow with the wait. If the monitor has switched to a better agent, it
-// cancels the attempt where that is safe, and otherwise lets it run until the request's deadline.
+// is late, at intervals that grow with the wait. If the monitor has switched to a better agent,
+// reviewAgent cancels the attempt so that the request can go there. An attempt that is unsafe to
+// repeat keeps running until the request's deadline.
 func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	req := attempt.request
 	current := m.inUse.Load()
@@ -318,14 +321,14 @@ func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	case attempt.isOpen, req.repeat != never && !req.isForAgent, attempt.ticket.Withdraw():
 		attempt.cancel(&cause{err: errAgentSwitched})
 	case !now.Before(req.deadline.Add(req.Wait)):
-		// The agent may still act on the request, but the wait has to end, and the request of an
-		// external client may have no timeout of its own.
+		// The agent may still act on the request, but its deadline has passed. Cancel it here,
+		// because the request of an external client may have no timeout of its own.
 		attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()})
 	}
 }
 
 // refreshAgentInUse probes the agent in use if its last result is old. After a request has failed
-// or timed out at that agent, the result expires much sooner.
+// or timed out at that agent, it probes again much sooner.
 func (m *monitor) refreshAgentInUse() {
 	current := m.inUse.Load()
 	// A failed request calls for a prompt probe if the agent's last probe did not show the problem.

@@ -10,7 +10,7 @@ import (
 
 // readJob inspects the job in a request's body, if there is one. It makes the job's namespace and
 // region take precedence over the Client's. Otherwise the Client's values would be added to the
-// query, and agents prefer the query to the job.
+// query, where they would override the values in the job.
 func (r *request) readJob(ctx context.Context) error {
 	if !r.route.hasJob {
 		return nil

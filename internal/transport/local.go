@@ -8,18 +8,19 @@ import (
 	"time"
 )
 
-// localAgent records whether the first address is a client agent. If it is, the Client returns to
-// it once it has recovered, because programs ask such an agent about its own node, and a server
-// would answer about itself instead.
+// localAgent records whether the first configured address is a client agent. If it is, the Client
+// switches back to that agent once it has recovered. Programs ask a client agent about its own
+// node, and a server would answer those requests about itself instead.
 type localAgent struct {
-	// probe asks the first address for its role. isKnown is set once it has answered.
+	// probe asks the agent at that address for its role. isKnown is set once the agent has
+	// answered.
 	probe    probe
 	isKnown  bool
 	isClient bool
 }
 
-// mayReturn reports whether the Client has switched away from the first address, and that address
-// is or may be a client agent.
+// mayReturn reports whether the Client has switched away from the first configured address, and
+// that address is or may be a client agent.
 func (m *monitor) mayReturn() bool {
 	first := m.region.given[0]
 	switch {
@@ -31,16 +32,18 @@ func (m *monitor) mayReturn() bool {
 	return first.isLoopback() || !slices.ContainsFunc(m.region.servers, first.hasIPOf)
 }
 
-// refreshLocalAgent probes the first address at most once per probeInterval, if the Client may
-// return to it.
+// refreshLocalAgent probes the first configured address if the Client has switched away from it and
+// it may be a client agent, so that the Client can switch back. It probes at most once per
+// probeInterval.
 func (m *monitor) refreshLocalAgent() {
 	if m.mayReturn() {
 		m.probeAgent(m.region.given[0], probeInterval)
 	}
 }
 
-// returnToLocalAgent switches back to the first address if it is a client agent and a recent probe
-// shows that it sees a leader. If the role is not confirmed yet, it starts a probe for the role.
+// returnToLocalAgent switches back to the first configured address if it is a client agent and a
+// recent probe shows that it sees a leader. If the role is not confirmed yet, it starts a probe for
+// the role.
 func (m *monitor) returnToLocalAgent() {
 	first := m.region.given[0]
 	if !m.mayReturn() || first.probe.isRunning || time.Since(first.probe.ended) > probeInterval {
@@ -56,7 +59,8 @@ func (m *monitor) returnToLocalAgent() {
 	}
 }
 
-// probeRole asks the first address whether it is a client agent.
+// probeRole starts a probe that asks the agent at the first configured address whether it is a
+// client agent.
 func (m *monitor) probeRole(first *agent) {
 	probe := newProbe(m.config.withToken(""), healthPath, "type=client")
 	probe.Endpoint.Unhealthy = http.StatusInternalServerError
@@ -67,8 +71,9 @@ func (m *monitor) probeRole(first *agent) {
 	})
 }
 
-// awaitsLocalAgent reports whether requests should wait for a probe that may lead back to the first
-// address. That is worthwhile only if the probe has just started and the previous one was quick.
+// awaitsLocalAgent reports whether requests should wait for a running probe whose result may make
+// the Client switch back to the first configured address. That is worthwhile only if the probe has
+// just started and the previous one was quick.
 func (m *monitor) awaitsLocalAgent() bool {
 	endsSoon := func(probe *probe) bool {
 		return probe.isRunning && time.Since(probe.began) < lateAfter && probe.ended.Sub(probe.resultBegan) < lateAfter

@@ -14,8 +14,8 @@ import (
 var unknownServer = regexp.MustCompile(`(?i)^(?:rpc error: |RPC Error:: \d{3},)*unknown nomad server (\S+)`)
 
 // explainMissing refines an error about an unreachable region or an unknown server, by finding out
-// whether that region or server exists. Nomad uses the same message whether it is down or has never
-// existed. Other errors are returned unchanged.
+// whether that region or server exists. Nomad uses the same message for one that is down and for
+// one that has never existed. Other errors are returned unchanged.
 func (t *Transport) explainMissing(attempt *attempt, err error) error {
 	req := attempt.request
 	response, ok := errors.AsType[*StatusError](err)

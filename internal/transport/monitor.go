@@ -26,7 +26,7 @@ const (
 
 // A monitor tracks the state of the cluster on behalf of all requests: which agent is in use, which
 // agents belong to the region, and whether each region has a leader. It finds these things out with
-// probes, and starts none while no request needs it.
+// probes, which it sends only while a request needs the results.
 //
 // Requests call pick and pickOther to choose an agent, report to pass on the result, and
 // awaitLeader to wait for the end of an outage. The monitor also watches their attempts, and
@@ -62,9 +62,9 @@ type monitor struct {
 	demand int
 
 	// config supplies the password and headers for the probes of agents. It comes from the last
-	// successful request, because a copy of the Client may have wrong credentials. hasSucceeded is
-	// false before the first success and after a probe has been denied, and config then comes from
-	// the latest request instead.
+	// successful request, because a copy of the Client may have wrong credentials. While
+	// hasSucceeded is false, it comes from the latest request instead. That is the case before the
+	// first success, and after a probe has been denied.
 	config       *Config
 	hasSucceeded bool
 
@@ -294,8 +294,8 @@ func (m *monitor) remove(attempt *attempt) {
 	}
 }
 
-// review checks the agent and the leader that an attempt is waiting for, and cancels the attempt if
-// a response is no longer to be expected.
+// review checks the agent and the leader that an attempt is waiting for, and may cancel the attempt
+// if the Client has switched to another agent or the leader has changed.
 func (m *monitor) review(attempt *attempt, now time.Time) {
 	if attempt.ctx.Err() != nil {
 		m.remove(attempt)
@@ -312,8 +312,8 @@ func (m *monitor) review(attempt *attempt, now time.Time) {
 // report tells the monitor the result of an attempt. It locks m.mu.
 func (m *monitor) report(req *request, last result) {
 	if req.pinned != nil {
-		// A pinned request may have gone to any agent, so its result says nothing about the agent
-		// in use.
+		// This request is restricted to one particular agent, which need not be the agent in use,
+		// so its result must not influence failover.
 		return
 	}
 	m.mu.Lock()

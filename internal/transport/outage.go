@@ -47,9 +47,9 @@ type leaderState struct {
 // An outageState tracks whether a region has an outage, which is a period in which its leader, or
 // every one of its servers, is unreachable.
 //
-// Only a probe can establish an outage, and its finding holds only until the next probe. Failed
-// requests are merely a reason to probe. As a result, an outage whose end nobody observed delays no
-// later request, and one failing region or endpoint does not hold back requests to the others.
+// Only a probe can establish an outage. Failed requests are merely a reason to probe, so one
+// failing endpoint does not delay requests to the others. A probe's result holds only until the
+// next probe, so an outage that ended while the Client was idle does not delay later requests.
 type outageState struct {
 	probe probe
 
@@ -149,9 +149,9 @@ func (s *leaderState) addSuccess(req *request, took time.Duration) {
 	}
 }
 
-// isInDoubt reports whether there may be an outage, so that a probe is needed. That takes two
+// isInDoubt reports whether there may be an outage, so that a probe is needed. It requires two
 // recent failures, because a single one, such as a lost connection, is cheaper to retry than to
-// investigate. With WithWaitForReady, a region is also in doubt until it has been reached once.
+// investigate. With WithWaitForReady, it also returns true until the region has been reached once.
 func (s *outageState) isInDoubt(config *Config) bool {
 	return s.failures >= 2 && time.Since(s.lastFailure) <= failureMemory || config.WaitForReady && !s.isReady
 }
@@ -177,8 +177,8 @@ func (m *monitor) suspectsOutage(req *request) bool {
 }
 
 // hasRecovered reports whether an outage or an election has ended since the request began. A short
-// election is visible only as a change of leader, because servers hold the probe until the election
-// is over. It locks m.mu.
+// election is visible only as a change of leader, because servers do not answer the probe until the
+// election is over. It locks m.mu.
 func (m *monitor) hasRecovered(req *request) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -228,8 +228,8 @@ func (m *monitor) probeReachable(state *outageState, req *request) {
 		query = ""
 	}
 	probe := req.newProbe(leaderPath, query)
-	// As an ordinary read, the probe is canceled when the leader changes, so that a new one can be
-	// sent.
+	// Treat the probe as an ordinary read, so that the monitor cancels it when the leader changes
+	// and a new probe can be sent.
 	probe.class = read
 	probe.failsFast = false
 	var body []byte
@@ -262,10 +262,10 @@ func (m *monitor) probeReachable(state *outageState, req *request) {
 // isOutage reports whether a probe's error indicates an outage.
 //
 // A closed connection or a 404 is ambiguous. It can come from a load balancer without a healthy
-// server, but also from a proxy that forwards only certain paths. Such an error prolongs an outage,
-// but starts one only if the last request failed in a similar way. A 404 or a proxy's error page
-// also starts one if a Client with WithWaitForReady has not reached Nomad yet. A probe that is rate
-// limited neither starts nor ends an outage.
+// server, but also from a proxy that forwards only certain paths. Either error prolongs an existing
+// outage, but starts one only if the last request failed in a similar way. A 404 or a proxy's error
+// page also starts one if a Client with WithWaitForReady has not reached Nomad yet. A probe that is
+// rate limited neither starts nor ends an outage.
 func (s *outageState) isOutage(err error, config *Config, regionExists bool) bool {
 	switch {
 	case config.WaitForReady && !s.isReady && (isProxyNotFound(err) || isErrorPage(err)):
@@ -332,7 +332,8 @@ func (m *monitor) resendsAfterElection(req *request) bool {
 }
 
 // reviewLeader cancels an attempt whose response is late if the leader has changed since the
-// attempt began. Otherwise it probes for a new leader, except on behalf of a blocking query.
+// attempt began. Otherwise it starts a probe to find out whether there is a new leader. It starts
+// none for a blocking query, which is expected to be slow.
 func (m *monitor) reviewLeader(attempt *attempt, now time.Time) {
 	req := attempt.request
 	if now.Sub(attempt.began) < leaderCheckAfter || attempt.hasResponse.Load() || now.After(req.deadline) {

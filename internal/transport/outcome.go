@@ -35,7 +35,7 @@ func (r *request) hasNotActed(err error) bool {
 }
 
 // mayFailAfterWriting reports whether the request may have been applied even though the response
-// looks like a refusal.
+// suggests that it was rejected.
 func (r *request) mayFailAfterWriting(response *StatusError) bool {
 	if r.isMultiregion {
 		// Nomad stores a multiregion job before it contacts the other regions, and may return any
@@ -46,9 +46,10 @@ func (r *request) mayFailAfterWriting(response *StatusError) bool {
 	return r.isProxyDenial(response) || r.route.agentsResend && response.Is(ErrUnavailable)
 }
 
-// isProxyDenial reports whether a response is a 403 that has neither the mark nor the message with
-// which its agent refuses a token. A proxy can send that status in place of Nomad's response, and a
-// denied request is otherwise tried again at the other agents.
+// isProxyDenial reports whether a 403 appears to come from a proxy. That is the case if it lacks
+// both the Vary header that this agent has sent before and Nomad's message for a rejected request.
+// A proxy can send a 403 in place of the response to a write that Nomad has applied, so its 403
+// does not prove that the write is safe to try at another agent.
 func (r *request) isProxyDenial(response *StatusError) bool {
 	lacksMark := !response.hasMark && r.agent != nil && r.agent.hasMark.Load()
 	return response.StatusCode == http.StatusForbidden && lacksMark && !isRefusalMessage(response.Message)
@@ -109,10 +110,10 @@ func (r *request) withOutcome(err error) error {
 // forExternalClient converts the final result of a request into the response or error that an
 // external client receives.
 //
-// Nomad's official client keeps only the status and the body of an error response, so the
-// Transport's findings are appended to the body, where Classify reads them. That does not work for
-// a 404 or a 409, which the official client treats as a regular answer. A proxy's 404, and a 409
-// for a write that may have been applied, are therefore returned as errors.
+// Nomad's official client keeps only the status and the body of an error response, so anything else
+// that the Transport has found out is appended to the body, where Classify reads it. That does not
+// work for a 404 or a 409, which the official client treats as a regular answer. A proxy's 404, and
+// a 409 for a write that may have been applied, are therefore returned as errors.
 func (r *request) forExternalClient(last result) (*http.Response, error) {
 	res := last.res
 	response := &StatusError{}

@@ -10,10 +10,12 @@ import (
 
 // This file handles requests that are about one particular agent, because they configure that agent
 // or concern its node. Any other agent would answer about itself. Such a request is therefore
-// "pinned" to the first address, which means that it goes only there and does not fail over.
+// "pinned" to the first configured address, which means that it goes only there and does not fail
+// over.
 
-// pinToFirstAddress pins the request to the first address if it is about one particular agent,
-// unless its URL has already selected an agent.
+// pinToFirstAddress restricts a request to the first configured address if the request configures
+// an agent or concerns the agent's own node. It does nothing if the request's URL has already
+// selected an agent.
 func (s *retrier) pinToFirstAddress(ctx context.Context) error {
 	req := s.request
 	if !req.route.isForOwnNode && !req.route.configuresAgent || req.pinned != nil || !s.monitor.hasAlternatives {
@@ -36,8 +38,9 @@ func lacksRole(err error) bool {
 	return errors.Is(err, ErrServerOnly) || errors.Is(err, ErrClientOnly)
 }
 
-// pinToNextAddress pins a request about one agent to the next address if the last agent had the
-// wrong role for it. It reports whether it did so.
+// pinToNextAddress moves a request that is about one particular agent on to the next address, if
+// the last agent was a server where a client is needed, or the reverse. It reports whether it did
+// so.
 func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
 	req := s.request
 	if !req.isAboutOneAgent || !lacksRole(last.err) {
@@ -71,8 +74,8 @@ func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent
 	return nil
 }
 
-// verifyPinned returns an error if a request about one agent must not be sent to the agent that it
-// is pinned to. It locks m.mu.
+// verifyPinned returns an error if req.pinned, the only agent that may receive the request, is not
+// trusted to receive it. It locks m.mu.
 //
 // A discovered server has to show that it still belongs to the region, because its IP address may
 // have been reassigned to another cluster. Any other address is rejected only if it reports the

@@ -71,8 +71,9 @@ func (a *attempt) fetch(conns *connections, out any) error {
 	defer closeBody(res)
 	a.log(res, err)
 	if err == nil && req.isNeverFromServer(res.Header, req.contentOf(res)) {
-		// Remember that the agent is stopping only if the route table rules out this response. For
-		// other routes, the only evidence is a header.
+		// Record that the agent is shutting down only if the routes table says which empty
+		// responses a server never sends for this path. For other paths the only evidence is a
+		// header, so only this probe fails.
 		if req.route.neverSends != 0 {
 			a.agent.noteStopping()
 		}

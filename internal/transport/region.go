@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// A region decides which agents may receive a Client's requests, and thus its token. An agent of
-// another region or cluster would answer with its own data, and might register jobs there even if
-// the request names a region.
+// A region decides which agents may receive a Client's requests, and thus its token. It excludes
+// the agents of other regions and clusters, which would answer with their own data, and might
+// register a job in their own region even if the request names another one.
 type region struct {
 	// given holds the agents at the addresses that the program configured, in order.
 	given []*agent
@@ -73,11 +73,11 @@ func (g *region) verify(agent *agent, isInUse bool) error {
 	return nil
 }
 
-// isDefinedBy reports whether an agent is trusted to define the region, and so needs no
-// verification. Until the servers are known, only the first address is trusted. After that, the
-// agent in use is trusted, unless it is a discovered server. With WithDiscovery, the first address
-// remains trusted on the same condition, because it is the only way back to the cluster if all
-// servers are replaced between two requests.
+// isDefinedBy reports whether an agent's list of servers is trusted to define the region, so that
+// the agent needs no verification. Until the servers are known, only the first configured address
+// is trusted. After that, the agent in use is trusted. With WithDiscovery, the first configured
+// address also remains trusted, because it is the only way back to the cluster if all servers are
+// replaced between two requests. An address that discovery has found always needs verification.
 func (g *region) isDefinedBy(agent *agent, isInUse bool) bool {
 	isFirst := agent == g.given[0]
 	switch {
@@ -100,8 +100,8 @@ func (g *region) namesKnownServer(agent *agent) bool {
 	})
 }
 
-// verifyAtStart verifies an agent while the region's servers are still unknown, because the first
-// address is down or has not joined a cluster yet.
+// verifyAtStart verifies an agent while the region's servers are still unknown, because the agent
+// at the first configured address is down or has not joined a cluster yet.
 //
 // The agent is rejected if another configured address reports an entirely different set of servers.
 // More evidence is needed if the options name a region, or if the first address may just be slow.
@@ -137,7 +137,8 @@ func overlap(servers, others []string) bool {
 
 // learn replaces the region's list of servers with the list that a verified agent reported. It
 // ignores an agent that sees no leader, because a server that was removed from the cluster keeps
-// reporting its old peers. The exception is the first address while no servers are known.
+// reporting its old peers. While no servers are known, it accepts the list from the first
+// configured address even without a leader.
 func (g *region) learn(agent *agent) {
 	servers := agent.status.servers
 	if !g.isKnown() && agent.status.serversErr != nil && agent.status.leader != "" {
@@ -166,7 +167,8 @@ func (g *region) learn(agent *agent) {
 }
 
 // unavailable returns an error that explains why an agent cannot be used. It matches
-// ErrUnavailable, because the situation can change, for example when the first address recovers.
+// ErrUnavailable, because the situation can change, for example when the agent at the first
+// configured address recovers.
 func unavailable(agent *agent, format string, args ...any) error {
 	return newRequestError("nomad: "+agent.url.String()+" "+fmt.Sprintf(format, args...), ErrUnavailable)
 }

@@ -65,8 +65,9 @@ type request struct {
 	jobRegion     string
 	isMultiregion bool
 
-	// isAboutOneAgent is set if the Transport pinned the request because it configures one agent or
-	// concerns that agent's node. It is not set if the URL selected the agent.
+	// isAboutOneAgent is set if the Transport has disabled failover for the request, because the
+	// request configures one agent or concerns that agent's node. It is not set if the URL selected
+	// the agent.
 	isAboutOneAgent bool
 
 	// The remaining fields change from one attempt to the next.
@@ -145,8 +146,9 @@ func newRequest(config *Config, httpReq *http.Request, path string, opts *Option
 	return req
 }
 
-// setDeadline sets the time after which the request is no longer retried. Options.Wait is not
-// added, because a retry of a profile would need that whole duration again.
+// setDeadline sets the time after which the request is no longer retried. Options.Wait, such as the
+// duration of a CPU profile, is not added, because a retry needs that much time after it has
+// started.
 func (r *request) setDeadline() {
 	r.deadline = r.began.Add(r.timeout())
 	if deadline, ok := r.original.Context().Deadline(); ok && deadline.Before(r.deadline) {

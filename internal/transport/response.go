@@ -209,8 +209,8 @@ func isResponse(err error) bool {
 	return ok
 }
 
-// isFromNomad reports whether err is an error response with Nomad's mark, the Vary header that
-// agents add.
+// isFromNomad reports whether err is an error response with the header "Vary: Accept-Encoding",
+// which agents add.
 func isFromNomad(err error) bool {
 	response, ok := errors.AsType[*StatusError](err)
 	return ok && response.hasMark

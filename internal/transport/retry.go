@@ -39,8 +39,8 @@ type retrier struct {
 	// outcome is the result that the caller receives if no further attempt is made.
 	outcome result
 
-	// hadFreeRetry is set once the request has used the retry that it gets without budget after an
-	// outage.
+	// hadFreeRetry is set once the request has used the one retry that it gets after an outage
+	// regardless of the retry budget.
 	hadFreeRetry bool
 
 	waitedForBudget time.Duration
@@ -54,8 +54,8 @@ type retrier struct {
 	tried  []*agent
 	errors failoverErrors
 
-	// withoutRole lists the agents that have rejected a pinned request because they have the wrong
-	// role.
+	// withoutRole lists the agents that have rejected a request about one particular agent, because
+	// it needs a server and they are clients, or the reverse.
 	withoutRole []*agent
 }
 
@@ -96,8 +96,9 @@ func (t *Transport) send(ctx context.Context, req *request) result {
 	}
 }
 
-// prepare does the work that precedes the first attempt. It reads the job in the body, pins a
-// request about one agent, and holds back a write during an outage.
+// prepare does the work that precedes the first attempt. It reads the namespace and region of a job
+// in the body, selects the first configured address if the request is about one particular agent
+// and must not fail over, and delays a write during an outage.
 func (s *retrier) prepare(ctx context.Context) error {
 	if s.conns.lifetime.Err() != nil {
 		return ErrClosed
@@ -217,14 +218,14 @@ func (s *retrier) shouldResend(ctx context.Context, last result) bool {
 }
 
 // hasRoute reports whether a proxy that has just responded with 404 forwards a probe to Nomad. It
-// waits at most routeWait, which is less than an agent without a leader would hold the probe. If
-// that time runs out, a call that fails fast gets no more retries.
+// waits at most routeWait, although an agent without a leader takes longer to answer. If that time
+// runs out, a call that fails fast gets no more retries.
 func (s *retrier) hasRoute(ctx context.Context, last result) bool {
 	req := s.request
 	ctx, cancel := context.WithTimeout(ctx, routeWait)
 	defer cancel()
 	if req.pinned != nil {
-		// Probe the pinned agent directly, because the monitor would probe the agent in use.
+		// Probe the request's own agent directly, because the monitor would probe the agent in use.
 		err := newAttempt(ctx, req.newProbe(leaderPath, stale), req.pinned).fetch(s.conns, nil)
 		return err == nil || isFromNomad(err)
 	}
@@ -308,9 +309,9 @@ func (s *retrier) failOver(ctx context.Context, last result) *agent {
 	return nil
 }
 
-// asTemporaryRoleError makes an error about the agent's role match ErrUnavailable. It is used when
-// other agents are unreachable, because one of them may have the right role. Any other error is
-// returned unchanged.
+// asTemporaryRoleError makes an ErrServerOnly or ErrClientOnly response also match ErrUnavailable.
+// It is used when other agents are unreachable, because one of them may have the right role. Any
+// other error is returned unchanged.
 func asTemporaryRoleError(err error) error {
 	response, ok := err.(*StatusError)
 	if !ok || !lacksRole(err) {

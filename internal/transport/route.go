@@ -30,7 +30,8 @@ type repetition int
 
 const (
 	never repetition = iota
-	// afterPause allows another attempt once the server can no longer be holding the earlier one.
+	// afterPause allows another attempt after a pause that is long enough for the server to have
+	// finished or dropped the earlier one.
 	afterPause
 	always
 )
@@ -66,8 +67,8 @@ type route struct {
 	class
 
 	// configuresAgent is set for requests that read or change a setting of the agent that receives
-	// them. role is the role that this agent must have. It is needed only for the one endpoint
-	// whose error message does not name the role.
+	// them. role is the role that this agent must have. It is set only for /v1/agent/servers, whose
+	// error message does not name the role.
 	configuresAgent bool
 	role            string
 

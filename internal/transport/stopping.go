@@ -20,11 +20,11 @@ var errStopping = errors.New("nomad: the agent returned an empty response, proba
 // isFromStoppingAgent reports whether res is an empty response from a client agent that is shutting
 // down.
 //
-// Such an agent drops requests, or the servers' responses to them, and reports success with zero
-// values. Lists are empty, existing jobs are not found, and a job that was never registered gets
-// status 200. A server sends the same responses when there is nothing to return or to do. So unless
-// the headers show that a server was involved, an empty response may need probes to confirm that
-// the agent is not shutting down.
+// While it shuts down, a client agent drops requests, or the servers' responses to them, and
+// reports success with zero values. Lists are empty, existing jobs are not found, and a job that
+// was never registered gets status 200. A server sends the same responses when there is nothing to
+// return or to do. So unless the headers show that a server was involved, an empty response may
+// need probes to confirm that the agent is not shutting down.
 func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bool {
 	req := attempt.request
 	index := res.Header.Get(indexHeader)
@@ -51,8 +51,8 @@ func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bo
 	case attempt.agent == nil || !req.mayBeFromStoppingAgent(res, content):
 		return false
 	}
-	// Probe even an address that is not confirmed to be Nomad if it has sent Nomad's leader header,
-	// because a lost write could otherwise be reported as a success.
+	// A lost write must not be reported as a success. So if the address has ever sent
+	// X-Nomad-KnownLeader, probe it even though it is not confirmed to be Nomad.
 	mayAsk := t.monitor.isNomadConfirmed(req.config) || attempt.agent.hasLeaderHeader.Load()
 	if !mayAsk {
 		return false
@@ -95,7 +95,7 @@ func (r *request) isNeverFromServer(header http.Header, content content) bool {
 	case header.Get(knownLeaderHeader) == "false":
 		return content != hasValues && !r.route.omitsLeader
 	}
-	// Real agents send an index header for these writes, even if the index is 0.
+	// Require an index header, which real agents send for these writes even if the index is 0.
 	return isListed && header.Get(indexHeader) != ""
 }
 
@@ -107,7 +107,8 @@ func (r *request) mayBeFromStoppingAgent(res *http.Response, content content) bo
 		return true
 	case r.isWrite:
 		// For some writes, the agent builds the response itself, regardless of what the server
-		// returned.
+		// returned. Any empty success from an agent is therefore suspect if the write needs the
+		// leader.
 		return r.needsLeader() && res.StatusCode < http.StatusMultipleChoices && hasMark(res.Header)
 	}
 	return content == onlyZeros
@@ -144,8 +145,9 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 		case err == nil && len(regions) > 0:
 			passed++
 		case isResponse:
-			// An agent that is shutting down returns no error responses, but a 502 from a proxy
-			// means that the agent is gone.
+			// An agent that is shutting down never answers this probe with an error response, so
+			// receiving one rules out a shutdown. The exception is a proxy's 502, which means that
+			// the agent has exited.
 			return response.StatusCode == http.StatusBadGateway
 		case agentconn.IsLost(err):
 			// An exiting agent closes its connections one by one. Try again, because a new

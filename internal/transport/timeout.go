@@ -121,8 +121,8 @@ func (c *cause) Error() string {
 func (c *cause) Unwrap() error { return c.err }
 
 // Is makes this library's own timeouts, and cancellations by the monitor, match ErrUnavailable,
-// because the agent or the leader may be hung. The deadline of the program's context is not a
-// cause, and so does not match.
+// because the agent or the leader may be hung. An expired deadline of the program's own context
+// does not have this type, and so does not match.
 func (c *cause) Is(target error) bool {
 	return target == ErrUnavailable && (c.err == context.DeadlineExceeded || c.err == errAgentSwitched || c.err == errNewLeader)
 }

@@ -84,8 +84,8 @@ func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
 		t.conns.warnings.warnOfUnknownAddress(req)
 		last = t.sendElsewhere(httpReq.Context(), req)
 	} else {
-		// A URL with the first address means the agent in use. Any other address selects that
-		// particular agent.
+		// A request for the first configured address goes to the agent in use, and may fail over. A
+		// request for any other address goes only to that agent.
 		if address > 0 {
 			req.pinned = t.monitor.region.given[address]
 		}

@@ -101,13 +101,13 @@ func hasWaited(err error) bool {
 	return errors.Is(err, ErrNoLeader) || errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse)
 }
 
-// waitsForCluster reports whether the request waits for the end of an outage instead of failing.
-// Requests that are pinned to one agent never do.
+// waitsForCluster reports whether the request waits for the end of an outage instead of failing. A
+// request that is restricted to one particular agent never does.
 func (s *retrier) waitsForCluster() bool {
 	return s.request.pinned == nil && s.monitor.mayWait(s.request)
 }
 
-// isHeldBack reports whether the request is a write that should be held back during an outage,
+// isHeldBack reports whether the request is a write that should be delayed until an outage is over,
 // because sending it would probably leave its outcome unknown.
 func (r *request) isHeldBack() bool { return r.repeat != always && r.needsLeader() }
 
@@ -159,9 +159,9 @@ func (s *retrier) holdBack(ctx context.Context) error {
 	return nil
 }
 
-// notSent returns the error for a write that was held back until its deadline. The error matches
-// ErrUnavailable, and also ErrNoLeader if outage does. It does not wrap outage, which could be
-// mistaken for a response to the write.
+// notSent returns the error for a write that was never sent, because an outage lasted until its
+// deadline. The error matches ErrUnavailable, and also ErrNoLeader if outage does. It does not wrap
+// outage, which could be mistaken for a response to the write.
 func notSent(outage error) error {
 	kind := ErrUnavailable
 	if errors.Is(outage, ErrNoLeader) {
