@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// An agent holds the connections to one Nomad agent, and tracks whether that agent is full.
+// An agent holds the connections to one Nomad agent, and tracks whether that agent is full, which
+// means that it has reached its connection limit for this client IP.
 type agent struct {
 	agentKey
 	pool        *Pool
@@ -33,8 +34,9 @@ type agent struct {
 	latency       time.Duration // estimated response time; see conn.regainSlot
 	lastRefusal   time.Time     // when the agent last refused a connection
 
-	// reportedFull records that the agent sent a 429 during the current run of refusals. It has to
-	// be remembered because an agent sends a 429 only for the first connections that it refuses.
+	// reportedFull is set if the agent has sent a 429 since it started to refuse connections. The
+	// 429 has to be remembered, because an agent sends one only for the first connections that it
+	// refuses, and closes the others silently.
 	reportedFull bool
 
 	// The following fields limit the number of concurrent dials while the agent is considered full.
@@ -45,7 +47,8 @@ type agent struct {
 }
 
 // get reserves a connection for a request. It waits for a connection to become idle, and meanwhile
-// dials a new one if a slot is free. The limits on the wait are measured from began.
+// dials a new one if a slot is free. began is when the request started to wait. The limit that
+// waitLimit returns counts from that time.
 func (a *agent) get(ctx context.Context, began time.Time) (*conn, error) {
 	// dialed receives the result of the dial that this request started. It is nil while no such
 	// dial is in progress.
@@ -148,8 +151,8 @@ func (a *agent) nextIdle() *conn {
 	}
 }
 
-// slots returns the semaphores from which a new connection may take its slot. extra is nil unless
-// the latency is high, because more connections would not help.
+// slots returns the semaphores from which a new connection may take its slot. extra is nil while
+// the latency is low, because more connections would not make a nearby agent any faster.
 func (a *agent) slots() (base, extra chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -180,8 +183,8 @@ func (a *agent) recentRefusal() error {
 	return nil
 }
 
-// refusalReason returns ErrFull if the agent has said that it is full or keeps other connections
-// open, and ErrNoResponse otherwise. The caller must hold a.mu.
+// refusalReason returns the error for a refused connection. That is ErrFull if the agent has sent a
+// 429 or is keeping other connections open, and ErrNoResponse otherwise. The caller must hold a.mu.
 func (a *agent) refusalReason() error {
 	if a.reportedFull || a.acceptedConns > 0 {
 		return ErrFull
@@ -200,8 +203,9 @@ func (a *agent) recordRefusal(reportedFull bool) error {
 	return a.refusalReason()
 }
 
-// dialSpare starts to dial a replacement for the last connection. It does nothing if another
-// connection already exists or is being dialed, or if the agent is full.
+// dialSpare starts to dial a replacement for the only remaining connection, which has outlived its
+// lifetime. It does nothing if another connection already exists or is being dialed, or if the
+// agent is full.
 func (a *agent) dialSpare() {
 	if len(a.baseSlots)+len(a.extraSlots) == 1 && a.recentRefusal() == nil && a.takeSlot() {
 		a.dial(context.Background(), a.baseSlots, true)
@@ -209,8 +213,8 @@ func (a *agent) dialSpare() {
 }
 
 // dial opens a connection in the background, using a slot that the caller has already taken. The
-// outcome is sent on result. The new connection joins the idle ones, so any request may get it, and
-// the dial continues after ctx ends unless cancel is called.
+// outcome is sent on result. The new connection is added to a.idle, so any request may get it. The
+// dial continues after ctx ends, unless cancel is called.
 func (a *agent) dial(ctx context.Context, slot chan struct{}, isSpare bool) (result <-chan error, cancel func()) {
 	ctx, cancel = context.WithCancel(context.WithoutCancel(ctx))
 	done := make(chan error, 1)
@@ -232,8 +236,9 @@ func (a *agent) dial(ctx context.Context, slot chan struct{}, isSpare bool) (res
 // takeTurn waits until another dial to a full agent is allowed. It returns false if ctx ends first.
 //
 // After a refusal, only one dial may run at a time. Once chanceAccepts dials in a row have
-// succeeded, each further success allows one more. The limit therefore disappears quickly if the
-// agent has room again, or if the refusals came from a load balancer that briefly had no backend.
+// succeeded, each further success allows one more concurrent dial. The limit therefore disappears
+// quickly if the agent has room again, or if the refusals came from a load balancer that briefly
+// had no backend.
 func (a *agent) takeTurn(ctx context.Context) bool {
 	for {
 		a.mu.Lock()
@@ -254,8 +259,8 @@ func (a *agent) takeTurn(ctx context.Context) bool {
 	}
 }
 
-// endTurn releases the turn that takeTurn granted, and wakes the waiting dials. err is the result
-// of the dial.
+// endTurn records the end of a dial that takeTurn allowed, and wakes the dials that are waiting in
+// takeTurn. err is the result of the dial.
 func (a *agent) endTurn(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -273,7 +278,7 @@ func (a *agent) endTurn(err error) {
 }
 
 // connect opens c and adds it to the idle connections. If the agent is considered full, connect
-// first waits for its turn and then pauses briefly.
+// first waits until takeTurn allows another dial, and then pauses briefly.
 func (a *agent) connect(ctx context.Context, c *conn) (err error) {
 	if err := a.pool.ctx.Err(); err != nil {
 		return err

@@ -17,7 +17,8 @@ import (
 )
 
 // A conn is a connection to an agent, either direct or through a proxy. It implements the net.Conn
-// that net/http uses, so that it can detect a refusal in the data that arrives.
+// that net/http uses, so that it can see from the incoming data whether a full agent has refused
+// the connection.
 type conn struct {
 	net.Conn   // the socket, or a TLS connection on top of it
 	socket     *socket
@@ -32,8 +33,8 @@ type conn struct {
 	// timer calls timerFired when a request becomes slow or the connection stays idle.
 	timer *time.Timer
 
-	// isSpare is set if the connection was opened to replace the last one, rather than for a
-	// waiting request.
+	// isSpare is set if the connection was opened in the background to replace the only remaining
+	// connection, rather than for a waiting request.
 	isSpare bool
 
 	// isTunnel is set if the connection goes to a proxy and carries TLS to the agent. Read then
@@ -56,14 +57,14 @@ type conn struct {
 	hasResponded bool // whether the first response has begun to arrive
 
 	// notHTTP is set if the first data to arrive was not an HTTP response. Read then leaves readErr
-	// unset, because the error from net/http is more helpful.
+	// unset, so that the caller gets net/http's more helpful error about the malformed response.
 	notHTTP bool
 
 	// readErr holds the error that Read returned when the other side ended the connection.
 	readErr atomic.Pointer[error]
 
-	// refusedUnread is set if the agent itself refused the connection without TLS. In that case it
-	// cannot have read the request.
+	// refusedUnread is set if the agent itself, and not a proxy, refused a plain HTTP connection.
+	// In that case the agent cannot have read the request.
 	refusedUnread atomic.Bool
 }
 
@@ -125,9 +126,9 @@ func (c *conn) dial(ctx context.Context, network, addr string, config *tls.Confi
 }
 
 // awaitRefusal gives the agent time to refuse a new connection, because a request that is sent
-// before the refusal arrives may be lost. It waits only if the agent is considered full or the
-// connection is a spare. The wait is extended by setupTime, because a refusal takes about as long
-// to arrive as the connection took to set up.
+// before the refusal arrives may be lost. It waits only if the agent has recently refused a
+// connection, or if no request is waiting for this one (isSpare). The wait is extended by
+// setupTime, because a refusal takes about as long to arrive as the connection took to set up.
 func (c *conn) awaitRefusal(ctx context.Context, setupTime time.Duration) error {
 	wait := refusalWait
 	if c.isSpare {
@@ -175,15 +176,16 @@ func (c *conn) reserve() bool {
 }
 
 // checkAge checks whether the connection has outlived its lifetime. If so, it releases the slot and
-// reports that the connection has expired. The last usable connection never expires; checkAge
-// reports that it needs a spare instead.
+// reports that the connection has expired. The only usable connection to an agent does not expire.
+// For that connection, checkAge returns needsSpare instead, so that the caller dials a replacement.
 func (c *conn) checkAge(now time.Time) (expired, needsSpare bool) {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	limit := c.maxAge
 	if now.Sub(a.lastRefusal) < fullPeriod {
-		// The agent is full. The more connections this process has, the sooner it gives them up.
+		// The agent is full, so shorten the lifetime to make room for other processes. The more
+		// connections this process has, the sooner it gives them up.
 		limit = limit * 4 / time.Duration(4+a.usableConns)
 	}
 	if now.Sub(c.created) < limit {
@@ -218,9 +220,9 @@ func (c *conn) roundTrip(req *http.Request) (*http.Response, error) {
 	return res, err
 }
 
-// stateChanged returns the connection to the idle ones once its request has finished. net/http
-// calls it at the end of a response, which can be before RoundTrip returns, so roundTrip calls it
-// too.
+// stateChanged makes the connection available for the next request once the current one has
+// finished. net/http calls stateChanged at the end of a response. That call is too early if
+// RoundTrip has not returned yet, so roundTrip calls stateChanged too.
 func (c *conn) stateChanged(*http.ClientConn) {
 	if c.awaitingResponse.Load() || c.clientConn.Available() == 0 || !c.isIdle.CompareAndSwap(false, true) {
 		return
@@ -246,8 +248,8 @@ func (c *conn) regainSlot(took time.Duration) bool {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	// The estimate falls at once but rises gradually, so that a single slow response does not make
-	// the agent look distant.
+	// The estimate falls at once but rises gradually, so that a single slow response does not allow
+	// extra connections to a nearby agent.
 	a.latency = min(took, a.latency*3/2+100*time.Microsecond)
 	if c.slot != nil {
 		return true
@@ -272,14 +274,15 @@ func (c *conn) releaseSlot() {
 	}
 }
 
-// markAccepted records that the agent has accepted the connection, either by responding to a
-// request or by not refusing a spare connection.
+// markAccepted records that the agent has accepted the connection. That is known once the agent has
+// responded to a request, or has left a spare connection open for spareRefusalWait.
 func (c *conn) markAccepted() {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if c.isClosed || c.isAccepted {
-		// A spare connection has already been counted by the time of its first response.
+		// Do not count a closed connection, or count one twice. A spare connection is marked as
+		// accepted as soon as it has been dialed.
 		return
 	}
 	c.isAccepted = true
@@ -312,7 +315,7 @@ func (c *conn) closeIfIdle() {
 
 // timerFired runs when a request has taken slowRequest, or when the connection has been idle for
 // another maxSurplusIdle. A busy connection gives up its slot. An idle connection is closed, unless
-// it is the last one and has been idle for less than maxIdle.
+// it is the only usable connection to the agent and has been idle for less than maxIdle.
 func (c *conn) timerFired() {
 	a := c.agent
 	a.mu.Lock()
@@ -370,8 +373,8 @@ func (c *conn) isRefusal(err error) bool {
 }
 
 // rawRefusal is the start of a refusal that comes directly from an agent. A proxy that forwards the
-// refusal writes different headers. The difference matters because the proxy may use TLS to reach
-// the agent, which may then have run the request.
+// refusal writes different headers. The difference matters because a proxy may use TLS to reach the
+// agent, and over TLS an agent may run a request even though it refuses the connection.
 var rawRefusal = []byte("HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: ")
 
 // isFullResponse reports whether first, the first data on a connection, is the 429 response of a

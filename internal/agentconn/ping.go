@@ -15,8 +15,8 @@ import (
 const maxPingBody = 16 << 10
 
 // maxDroppedPings is the number of unanswered pings after which a write is sent without a ping. A
-// full agent normally sends a 429 or aborts the TLS handshake, so it is probably a proxy that drops
-// the pings. If the agent is full after all, the write fails with an unknown outcome.
+// full agent normally sends a 429 or aborts the TLS handshake, so unanswered pings have probably
+// been dropped by a proxy. If the agent is full after all, the write fails with an unknown outcome.
 const maxDroppedPings = 3
 
 // errClosedAfterPing reports that a ping got a response but left the connection unusable. Some
@@ -34,8 +34,9 @@ func IsRefusal(body []byte) bool {
 	return bytes.Contains(body, []byte("too many concurrent connections"))
 }
 
-// getAccepted is like get, but it first pings a connection that has not been used yet. If the agent
-// refuses that connection, getAccepted tries another one.
+// getAccepted is like get, but it first pings a connection that has not been used yet, so that a
+// write is not sent on a connection that the agent is about to refuse. If the agent refuses the
+// connection, getAccepted tries another one.
 func (a *agent) getAccepted(ctx context.Context, began time.Time) (*conn, error) {
 	for dropped := 0; ; {
 		c, err := a.get(ctx, began)

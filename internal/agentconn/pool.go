@@ -41,11 +41,12 @@ import (
 )
 
 const (
-	// baseConns is the number of connections that every agent may get. More connections do not make
-	// calls to a nearby agent any faster.
+	// baseConns is the number of connections that the Pool may open to an agent regardless of its
+	// latency. More connections do not make calls to a nearby agent any faster.
 	baseConns = 16
 
-	// An agent whose latency is above highLatency may get more than baseConns connections.
+	// The Pool may open more than baseConns connections to an agent whose latency is above
+	// highLatency.
 	highLatency = 5 * time.Millisecond
 
 	// chanceAccepts is the number of connections in a row that a full agent may accept by chance,
@@ -82,11 +83,12 @@ const (
 	// Each connection gets a random lifetime between maxAge/4 and maxAge.
 	maxAge = 5 * time.Second
 
-	// A connection that has been idle for longer than maxIdle is never used again. Only the last
-	// connection to an agent is kept that long.
+	// A connection that has been idle for longer than maxIdle is never used again. At most one
+	// connection to each agent is kept that long.
 	maxIdle = 8 * time.Second
 
-	// A connection that has been idle for maxSurplusIdle is closed, unless it is the last one.
+	// A connection that has been idle for maxSurplusIdle is closed, unless it is the only usable
+	// connection to its agent.
 	maxSurplusIdle = maxAge / 2
 
 	// An agent is considered full for fullPeriod after it has refused a connection.
@@ -99,8 +101,9 @@ const (
 	// is used. Nine out of ten refusals arrive within this time.
 	refusalWait = 20 * time.Millisecond
 
-	// spareRefusalWait replaces refusalWait for a spare connection. It can be longer because no
-	// request is waiting for that connection.
+	// spareRefusalWait is used instead of refusalWait for a connection that is dialed in the
+	// background to replace an old one. It can be longer because no request is waiting for that
+	// connection.
 	spareRefusalWait = 400 * time.Millisecond
 
 	// maxWait limits how long a request waits for a full agent to accept a connection.
@@ -114,8 +117,8 @@ const (
 	// without saying that it is full.
 	maxWaitFailFast = 2 * time.Second
 
-	// maxWaitAlternative limits the wait of a request that can go to another agent, or that skips
-	// the queue.
+	// maxWaitAlternative limits the wait of a request that can go to another agent, or whose Ticket
+	// has SkipsQueue set.
 	maxWaitAlternative = time.Second
 
 	// dialTimeout limits the time to set up a connection, including its TLS handshake.
@@ -167,8 +170,8 @@ func New(transport *http.Transport, tls func(name string) *tls.Config, maxConns 
 type agentKey struct {
 	scheme, host, serverName string
 
-	// skipsQueue selects a second set of connections to the same agent, which is reserved for
-	// requests that skip the queue.
+	// skipsQueue selects a second set of connections to the same agent, which a request with
+	// Ticket.SkipsQueue uses when all regular connections are busy.
 	skipsQueue bool
 }
 
@@ -235,8 +238,9 @@ func (p *Pool) RoundTrip(original *http.Request) (*http.Response, error) {
 }
 
 // A requestError records why a request failed, and whether it was sent. RoundTrip wraps every error
-// in one, so that IsUnsent never finds the requestError of another request further down the chain.
-// Such an error can be the cause of a canceled context.
+// in one, so that IsUnsent always finds this request's requestError first. The chain can also
+// contain the error of another request, if the program used that error as the cause of a canceled
+// context.
 type requestError struct {
 	error
 	isUnsent bool
