@@ -76,18 +76,21 @@ var (
 var errStopped = errors.New("the loop has ended")
 
 const (
-	// overlapWait is how long the watch waits for a new stream to repeat a known frame before it
-	// reports a Gap. It needs a timeout because Nomad does not mark the end of the frames that a
-	// server has buffered.
+	// overlapWait is how long the watch waits for a new stream to repeat a frame that was already
+	// reported, which proves that no events were missed. After that, the watch reports a Gap. A
+	// timeout is needed because Nomad does not mark the end of the frames that a server has
+	// buffered.
 	overlapWait = time.Second
 
-	// catchUpWait is how long a new stream may send only unknown frames with old indexes before the
-	// watch concludes that the cluster has been replaced. A restarted server also sends such
-	// frames, but only while it replays its log.
+	// catchUpWait is how long a new stream may send only frames that have old indexes but were
+	// never reported, before the watch concludes that the cluster has been replaced. A restarted
+	// server also sends such frames, but only while it replays its log.
 	catchUpWait = 30 * time.Second
 
-	// refusalWait is how long a failure must last before it replaces a temporary one as the reason of an outage. A server that has just
-	// started refuses valid tokens for that long.
+	// refusalWait applies during an outage that began with a temporary error. It is how long
+	// attempts must keep failing with permanent errors, such as a refused token, before the watch
+	// reports a second Outage with the new reason. The delay is needed because a server that has
+	// just started can refuse valid tokens for that long.
 	refusalWait = acltoken.WarmUp
 )
 
@@ -96,7 +99,8 @@ const (
 type eventWatch struct {
 	source *eventSource
 
-	// namespaces detects new namespaces. It is nil if the options exclude their events anyway.
+	// namespaces detects newly created namespaces. It is nil if the options select no events from
+	// them.
 	namespaces *namespaceWatch
 
 	emit func(StreamEvent) bool
@@ -184,8 +188,9 @@ func (w *eventWatch) follow(ctx context.Context) error {
 // the two overlap. If the stream repeats a frame that was already reported, nothing is missing,
 // because a server's buffer holds consecutive frames.
 //
-// Unrecognized frames up to that point are dropped. Either they have already been reported, perhaps
-// in the encoding of a different Nomad version, or a Gap covers them.
+// Until that point, resume also drops frames that are not in w.history. Their events have either
+// been reported already, perhaps encoded differently by another Nomad version, or are covered by a
+// Gap.
 func (w *eventWatch) resume(stream *eventStream) error {
 	if w.history.index == 0 {
 		return w.reportGap(cmp.Or(w.pendingGap, errNoOverlap))
@@ -198,7 +203,8 @@ func (w *eventWatch) resume(stream *eventStream) error {
 			return err
 		}
 	}
-	// unknownSince is when the current run of unknown frames with old indexes started.
+	// unknownSince is when the stream started to send frames that have old indexes but are not in
+	// w.history. A frame that is in w.history resets it to zero.
 	var unknownSince time.Time
 	silence := time.NewTimer(overlapWait)
 	defer silence.Stop()
@@ -334,8 +340,8 @@ type eventHistory struct {
 	recent, older map[uint64]bool
 }
 
-// historySize is the number of digests in a full set. An eventHistory holds up to two such sets,
-// which take about 2 MB together.
+// historySize is the maximum number of digests in each of an eventHistory's two sets. Together, the
+// sets take about 2 MB.
 const historySize = 1 << 15
 
 // add remembers an event, and reports whether it is new.

@@ -14,10 +14,12 @@ import (
 // A namespaceWatch detects newly created namespaces. Since Nomad 1.9.6, a stream for all namespaces
 // includes only the ones that existed when it was opened, so it has to be reopened for a new one.
 type namespaceWatch struct {
-	// noRetries lists the namespaces before a stream is opened.
+	// noRetries is a Client with retries disabled. refresh uses it to list the namespaces before a
+	// stream is opened.
 	noRetries *nomad.Client
 
-	// retrying sends the blocking queries while a stream is open.
+	// retrying is the caller's Client, with its own retry settings. awaitNew uses it for blocking
+	// queries while a stream is open.
 	retrying *nomad.Client
 
 	known  map[namespace]bool
@@ -32,8 +34,8 @@ type namespace struct {
 	CreateIndex uint64
 }
 
-// newNamespaceWatch returns a namespaceWatch, or nil if opts selects no events from namespaces that
-// are created later.
+// newNamespaceWatch returns a namespaceWatch. It returns nil if none is needed, because the watch
+// follows a single namespace or only topics that have no namespace.
 func newNamespaceWatch(source *eventSource, client *nomad.Client, opts EventOptions) *namespaceWatch {
 	if !opts.includesNewNamespaces(client.Namespace()) {
 		return nil

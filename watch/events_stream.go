@@ -166,8 +166,8 @@ func (s *eventSource) request(ctx context.Context, index uint64) (io.ReadCloser,
 		return nil, err
 	}
 	res, err := s.client.HTTPClient().Do(req)
-	// Strip the url.Error, because it names the Client's first address even if the request went to
-	// another agent.
+	// Strip the url.Error, because it names the Client's first configured address even if the
+	// request went to another agent.
 	if failed, ok := err.(*url.Error); ok {
 		err = failed.Err
 	}

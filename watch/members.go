@@ -222,9 +222,9 @@ type failure struct {
 }
 
 // update records which servers a response lists as failed. If the response is more than a minute
-// overdue, the time of every failure starts over, because a server could have recovered and failed
-// again unnoticed. That cannot happen in a shorter gap, since the other servers take most of a
-// minute to notice a crash.
+// overdue, every failed server counts as having failed just now, because a server could have
+// recovered and failed again unnoticed. That cannot happen in a shorter gap, since the other
+// servers take most of a minute to notice a crash.
 func (f *failureTracker) update(seen map[string]nomad.Member, now time.Time) {
 	if f.failedFor <= 0 {
 		return
@@ -249,7 +249,8 @@ func (f *failureTracker) update(seen map[string]nomad.Member, now time.Time) {
 }
 
 // pollDuring calls body, and keeps polling in the background until it returns. body runs the
-// caller's loop body, which may take minutes.
+// caller's loop body, which may take minutes. Without these polls, update would see a long gap
+// between responses, and would start timing every failure again.
 func (f *failureTracker) pollDuring(ctx context.Context, poll func(context.Context) (map[string]nomad.Member, error), body func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var polls sync.WaitGroup
