@@ -83,8 +83,11 @@ type endpoint struct {
 	// noPermission.
 	how authStyle
 
-	since      string // first Nomad version with the endpoint; empty if 1.6.0 has it
-	needsDebug bool   // whether the endpoint exists only with enable_debug
+	// since is the first Nomad version that has the endpoint. It is empty if the endpoint already
+	// existed in 1.6.0.
+	since string
+
+	needsDebug bool // whether the endpoint exists only with enable_debug
 
 	// subpaths lists the names that On accepts below a path that ends in a slash.
 	subpaths []string

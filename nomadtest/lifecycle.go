@@ -180,8 +180,9 @@ func (a *Agent) bind() net.Listener {
 // claimPort listens on the port of a new agent, and keeps agents in other processes from taking
 // that port until the cluster is closed.
 //
-// A stopped agent has to refuse connections, so it cannot keep its listener open. Instead it holds
-// the UDP port with the same number, which every new agent must acquire first.
+// A stopped agent has to refuse connections, so it cannot keep its listener open. Instead it keeps
+// the UDP port with the same number open as a lock. Every new agent has to bind that UDP port
+// before it may use the TCP port.
 func (a *Agent) claimPort() (net.Listener, error) {
 	if a.memory {
 		return a.network("tcp", a.httpAddr())

@@ -11,7 +11,8 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// maxHistory is the minimum number of log entries that an agent keeps.
+// maxHistory bounds the log entries that an agent keeps. When the agent has twice this number, it
+// drops the older half.
 const maxHistory = 1000
 
 // isLevel reports whether name is a log level that agents accept for a log stream.

@@ -81,10 +81,14 @@ type pool struct {
 
 // A member is a server's entry in a gossip pool.
 type member struct {
-	agent       *machine
-	status      string
-	tags        map[string]string
-	dead        bool            // whether the server stopped while its status was leaving
+	agent  *machine
+	status string
+	tags   map[string]string
+
+	// dead is set if the server stopped while it had the status "leaving". Its peers keep reporting
+	// that status.
+	dead bool
+
 	missingKeys map[string]bool // gossip keys installed while the server was stopped
 }
 
@@ -109,7 +113,8 @@ type node struct {
 }
 
 // A partition is a part of the network whose agents can reach only each other. Agents with a nil
-// partition form one more such part. The field gives each partition a distinct address.
+// partition form one more such part. The struct has a field because pointers to zero-size values
+// may compare equal.
 type partition struct{ _ byte }
 
 // An entry is one entry in an agent's log. Its fields are alternating names and values.

@@ -74,7 +74,8 @@ func expelledPools() (pools []*pool) {
 	return pools
 }
 
-// observeStatus records the new status of another server in the pool of an expelled server.
+// observeStatus records the new status of server a in p, which is the pool of a server that was
+// pruned while it was running.
 func (p *pool) observeStatus(a *machine, status string) {
 	if m := p.members[a.fullName()]; m != nil && m.agent == a {
 		m.status = status
@@ -110,8 +111,8 @@ func (p *pool) removeVoter(a *machine) {
 	r.index++
 }
 
-// mergePools merges two pools. It does nothing if one of them belongs to an expelled server that
-// has not been restarted.
+// mergePools merges two pools. It does nothing if one of them belongs to a server that was pruned
+// while it was running, and has not been restarted since.
 func mergePools(p, other *pool) {
 	if p.expelled {
 		p, other = other, p
@@ -185,9 +186,9 @@ func (p *pool) leader(region string) *machine {
 
 // forceLeave marks a failed member as left. If prune is set, it removes the member instead.
 //
-// A member that is still running refutes the claim that it has left, and stays alive if a third
-// member can spread the refutation. In a pool of two, it keeps running but has the status leaving
-// until it joins again. If prune is set, a running member is expelled.
+// A member that is still running announces that it has not left, and stays alive if there is a
+// third member to pass that message on. In a pool of two, it keeps running but has the status
+// leaving until it joins again. If prune is set, a running member is moved to a pool of its own.
 func (p *pool) forceLeave(name string, prune bool) {
 	m := p.members[name]
 	switch {

@@ -178,7 +178,7 @@ func (a *machine) join(addresses []string) (joined int, problem string) {
 		return 0, multiError(problems).Error()
 	}
 	if m := a.member(); m != nil && m.isRunning() {
-		// By joining, the server refutes the claim that it is leaving.
+		// A server that was marked as leaving counts as alive again once it joins.
 		m.status = alive
 	}
 	return joined, ""
