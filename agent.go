@@ -321,8 +321,8 @@ func (a *Agent) Health(ctx context.Context, roles ...Role) (*Health, error) {
 	}
 	r := a.client.newRequest(healthEndpoint, query)
 	health := &requestedHealth{roles: roles}
-	// If the request named a region, a server would report whether that region has a leader instead
-	// of its own health.
+	// Do not send the Client's region. A server would otherwise report whether that region has a
+	// leader, instead of reporting its own health.
 	r.call.OwnRegion = true
 	res, err := a.client.do(ctx, r, health)
 	switch {

@@ -165,10 +165,10 @@ func (c *Client) openLog(ctx context.Context, ep *endpoint, query url.Values, is
 	return &LogStream{s, bufio.NewReaderSize(log, maxLine)}, nil
 }
 
-// checkServer returns an error if the agent cannot send the log of the given server. The agent
-// would not report that itself, but silently send a different log. A client agent sends its own
-// log. A server sends another server's live log instead of the stored one, and the log of its own
-// region's leader instead of another region's.
+// checkServer returns an error if the agent cannot send the log of the given server. The check is
+// needed because the agent would silently send a different log instead of an error. A client agent
+// sends its own log. A server sends another server's live log instead of the stored one, and the
+// log of its own region's leader instead of another region's.
 func (c *Client) checkServer(ctx context.Context, ep *endpoint, server string) error {
 	if server == "" {
 		return nil

@@ -95,8 +95,8 @@ func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser
 	ep.path += url.PathEscape(string(opts.Type))
 	r := a.client.newRequest(&ep, query)
 	r.call.Wait = opts.Duration
-	// If a request without a target named a region, a server in that region would be profiled
-	// instead of the agent.
+	// Without a target, do not send the Client's region. Nomad would otherwise profile a server in
+	// that region instead of this agent.
 	r.call.OwnRegion = opts.Target == Target{}
 	r.call.BeginStream = func(_ context.Context, res *http.Response) error { return transport.CheckResponse(res, false) }
 	s := &stream{request: r}

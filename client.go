@@ -33,7 +33,8 @@ type Client struct {
 	// httpClient sends requests through transport, which adds credentials, retries and failover.
 	httpClient *http.Client
 
-	// baseURL is the first address. The transport sends requests for it to the agent in use.
+	// baseURL is the first configured address. Every request is built with this URL, and the
+	// transport sends it to whichever agent the Client is currently using.
 	baseURL *url.URL
 
 	settings  *settings

@@ -25,9 +25,9 @@ type LogStream struct {
 	text   *bufio.Reader // the text of the log, extracted from the stream's frames
 }
 
-// Lines splits a line that is longer than maxLine bytes, and Entries one that is longer than
-// maxEntry. The longest entries contain a request's URL, which can be 1 MiB long, and JSON escapes
-// can make it six times as long.
+// maxLine and maxEntry are the lengths in bytes at which Lines and Entries split a line. maxEntry
+// is large because an entry can contain a request's URL, which can be 1 MiB long, and JSON escapes
+// can make that URL six times as long.
 const (
 	maxLine  = 64 << 10
 	maxEntry = 8 << 20

@@ -38,8 +38,9 @@ type settings struct {
 	config transport.Config
 
 	// optionToken is the token that an earlier option in the same list has set, and envToken is the
-	// value of NOMAD_TOKEN that FromEnvironment read. WithTokenFile treats both as previous tokens
-	// of its file, so that they are replaced in requests once they have expired.
+	// value of NOMAD_TOKEN that FromEnvironment read. WithTokenFile treats both as tokens that its
+	// file used to contain. If a request through HTTPClient carries one of them after it has
+	// expired, the file's current token is sent instead.
 	optionToken string
 	envToken    string
 
@@ -346,9 +347,9 @@ func WithRegion(region string) Option {
 // name one themselves, in the query or in the job that they send. The default is the namespace
 // "default".
 //
-// The namespace "default" in a job is ignored, because the official client's Job.Canonicalize fills
-// it in. To register a job there, name the namespace in the query, or in the official client's
-// WriteOptions.
+// A job whose namespace is "default" is treated as having none, because the official client's
+// Job.Canonicalize fills in that value. To register a job in "default", name that namespace in the
+// query or in the official client's WriteOptions.
 func WithNamespace(namespace string) Option {
 	return func(s *settings) error { s.config.Namespace = strings.TrimSpace(namespace); return nil }
 }
@@ -530,8 +531,8 @@ func WithCompression(enabled bool) Option {
 //
 // While the region's leader cannot be reached, as during an election, each retry also waits for a
 // leader: the first for up to 2 s, the second for 4 s, and later ones for 8 s, which adds up to
-// about 20 s by default. New writes are held back for the same time. Calls with a context from
-// [FailFast] do not wait. If n is 0, requests neither wait nor are retried.
+// about 20 s by default. A new write waits up to the same time before it is first sent. Calls with
+// a context from [FailFast] do not wait. If n is 0, requests neither wait nor are retried.
 //
 // A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it
 // dispatches a job with an idempotency_token. With [WithAddresses], a request counts as failed only
