@@ -165,6 +165,9 @@ func (a *Agent) serveWith(w http.ResponseWriter, r *http.Request, handler http.H
 	// complete stays false if the handler panics to break the connection.
 	complete := false
 	defer func() { recorder.end(complete) }()
-	a.apply(recorder, r, handler)
+	a.apply(recorder, r, func(w http.ResponseWriter, r *http.Request) {
+		recorder.hasReachedAgent = true
+		handler(w, r)
+	})
 	complete = true
 }

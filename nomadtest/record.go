@@ -162,7 +162,7 @@ func (r *record) recordRequest(w http.ResponseWriter, from *http.Request) *recor
 		r.requests[r.oldest] = request
 		r.oldest = (r.oldest + 1) % maxRequests
 	}
-	return &recorder{wrappedWriter{w}, &r.mu, request}
+	return &recorder{wrappedWriter: wrappedWriter{w}, mu: &r.mu, request: request}
 }
 
 // A recorder is an http.ResponseWriter that stores the outcome of a response in its Request.
@@ -170,12 +170,16 @@ type recorder struct {
 	wrappedWriter
 	mu      *sync.Mutex
 	request *Request // guarded by mu
+
+	// hasReachedAgent is set once the faults have passed the request on to the agent's own handler.
+	hasReachedAgent bool
 }
 
 func (r *recorder) WriteHeader(status int) {
-	if status == http.StatusNotFound && r.Header().Get("Vary") == "" {
-		// An injected 404 should look as if it came from the agent. Without the Vary header, a
-		// Client would attribute it to a proxy.
+	isInjectedDenial := status == http.StatusForbidden && !r.hasReachedAgent
+	if (isInjectedDenial || status == http.StatusNotFound) && r.Header().Get("Vary") == "" {
+		// An injected 403 or 404 should look as if it came from the agent. Without the Vary header,
+		// a Client would attribute it to a proxy.
 		r.Header().Set("Vary", "Accept-Encoding")
 	}
 	r.recordResponse(status, nil)

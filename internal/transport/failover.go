@@ -84,16 +84,16 @@ func (m *monitor) rankOf(agent *agent) (rank, error) {
 // whether to switch agents. If it returns an error, the request must not be sent to the returned
 // agent. It locks m.mu.
 func (m *monitor) pick(ctx context.Context, req *request) (*agent, error) {
-	if req.isAboutOneAgent {
-		return req.pinned, m.verifyPinned(ctx, req)
-	}
-	if req.pinned != nil || !m.hasAlternatives {
+	if req.pinned != nil && !req.isAboutOneAgent || !m.hasAlternatives {
 		return cmp.Or(req.pinned, m.inUse.Load()), nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.hasSucceeded {
 		m.config = req.config
+	}
+	if req.isAboutOneAgent {
+		return req.pinned, m.verifyPinned(ctx, req)
 	}
 	calledAt := time.Now()
 	for {

@@ -19,13 +19,13 @@ func (r *request) readJob(ctx context.Context) error {
 	var sent struct {
 		Job struct {
 			Namespace, Region string
-			Multiregion       *struct{}
+			Multiregion       struct{ Regions []struct{} }
 		}
 	}
 	if err := r.decodeBody(ctx, &sent); err != nil {
 		return err
 	}
-	r.isMultiregion = r.isWrite && sent.Job.Multiregion != nil
+	r.isMultiregion = r.isWrite && len(sent.Job.Multiregion.Regions) > 0
 
 	// The official client's Job.Canonicalize fills in the namespace "default" and the region
 	// "global", so these values are treated as unset.

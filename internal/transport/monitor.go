@@ -311,9 +311,10 @@ func (m *monitor) review(attempt *attempt, now time.Time) {
 
 // report tells the monitor the result of an attempt. It locks m.mu.
 func (m *monitor) report(req *request, last result) {
-	if req.pinned != nil {
+	if req.pinned != nil && (last.err != nil || !req.isAboutOneAgent) {
 		// This request is restricted to one particular agent, which need not be the agent in use,
-		// so its result must not influence failover.
+		// so its result must not influence failover. The success of a request about one agent is
+		// recorded, though, so that the next such request need not wait for a probe.
 		return
 	}
 	m.mu.Lock()

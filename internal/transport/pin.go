@@ -52,6 +52,7 @@ func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
 		return false
 	}
 	req.pinned = next
+	s.roleErr = last.err
 	return true
 }
 
@@ -75,19 +76,18 @@ func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent
 }
 
 // verifyPinned returns an error if req.pinned, the only agent that may receive the request, is not
-// trusted to receive it. It locks m.mu.
+// trusted to receive it.
 //
 // A discovered server has to show that it still belongs to the region, because its IP address may
 // have been reassigned to another cluster. Any other address is rejected only if it reports the
 // servers of another region, so that a client agent that has lost all its servers remains
 // reachable.
 func (m *monitor) verifyPinned(ctx context.Context, req *request) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	agent := req.pinned
 	if agent == m.region.given[0] && !agent.isDiscovered {
 		return nil
 	}
+	m.probeAgent(agent, probeInterval)
 	if !agent.isServing(req) {
 		m.probeAgent(agent, maxResultAge)
 		if err := m.awaitProbe(ctx, req, agent); err != nil {
@@ -101,9 +101,11 @@ func (m *monitor) verifyPinned(ctx context.Context, req *request) error {
 	return nil
 }
 
-// awaitProbe waits until an agent's running probe has ended, or until the agent appears to be hung.
+// awaitProbe waits until an agent's running probe has ended. Once the region's servers are known, it
+// also stops waiting when the agent appears to be hung. Until then, no other agent can be verified
+// without the probe's result.
 func (m *monitor) awaitProbe(ctx context.Context, req *request, agent *agent) error {
-	for agent.probe.isRunning && !agent.hasIgnoredProbe(hungAfter) {
+	for agent.probe.isRunning && !(m.region.isKnown() && agent.hasIgnoredProbe(hungAfter)) {
 		if err := m.wait(ctx, req); err != nil {
 			return err
 		}
@@ -111,11 +113,14 @@ func (m *monitor) awaitProbe(ctx context.Context, req *request, agent *agent) er
 	return nil
 }
 
-// withFailoverHint adds a hint to the error of a request about one agent, which explains why no
-// other agent was tried.
-func withFailoverHint(err error) error {
+// explainNoFailover adds to the temporary failure of a request about one agent why no other agent
+// was tried. If an earlier agent had the wrong role, the result also matches that error.
+func (s *retrier) explainNoFailover(err error) error {
 	const hint = "this call is about one agent and does not fail over; " +
 		"to address another agent, use Client.With and WithAddress, or a client with only that address"
+	if s.roleErr != nil {
+		return fmt.Errorf("%w (%w): %s", err, s.roleErr, hint)
+	}
 	response, ok := err.(*StatusError)
 	if !ok {
 		return fmt.Errorf("%w: %s", err, hint)

@@ -134,7 +134,7 @@ func TestFailureDoesNotMoveAgentCall(t *testing.T) {
 	for name, fail := range map[string]func(*nomadtest.Agent){
 		"down":     (*nomadtest.Agent).Stop,
 		"hangs":    func(agent *nomadtest.Agent) { agent.Inject(nomadtest.Stall()) },
-		"no route": func(agent *nomadtest.Agent) { agent.Inject(unmarked404("404 page not found")) },
+		"no route": func(agent *nomadtest.Agent) { agent.Inject(unmarked(http.StatusNotFound, "404 page not found")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachAgentCall(t, func(t *testing.T, a agentTest) {
@@ -199,6 +199,78 @@ func TestNoAgentHasTheRole(t *testing.T) {
 		assert.ErrorIs(t, err, nomad.ErrClientOnly)
 		assert.NotErrorIs(t, err, nomad.ErrUnavailable)
 		assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
+
+		cluster.Agent("server-3").Stop()
+		err = client.Agent.UpdateServers(t.Context(), cluster.Agent("server-1").RPCAddr())
+		assert.ErrorIs(t, err, nomad.ErrClientOnly)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+	})
+}
+
+// An agent's answer that it lacks the role is no failed retry.
+func TestFindingTheRoleLeavesTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		client := clientOf(cluster.Agents()...)
+		for range 60 {
+			require.NoError(t, errorOf(client.Agent.Servers(t.Context())))
+		}
+		cluster.Agent("server-1").Inject(nomadtest.Status(503, ""), nomadtest.On("members"), nomadtest.Times(1))
+		assert.NoError(t, errorOf(client.Agent.Members(t.Context())))
+	})
+}
+
+func TestAgentCallPassesStrandedAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1))
+		stranded := cluster.Agent("client-1")
+		stranded.Inject(nomadtest.Stall(), nomadtest.On("/v1/status/"))
+		assert.NoError(t, errorOf(clientOf(stranded, cluster.Agent("server-1")).Agent.SchedulerConfig(t.Context())))
+	})
+}
+
+func TestAgentCallWaitsForReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		local := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1)).Agent("client-1")
+		local.Stop()
+		time.AfterFunc(6*time.Second, local.Start)
+		client := local.Client(nomad.WithDiscovery(0), nomad.WithWaitForReady())
+		assert.NoError(t, errorOf(client.Agent.Servers(t.Context())))
+	})
+}
+
+// A first address that is also a discovered server is verified in the background.
+func TestAgentCallWaitsForNoProbe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Agent("server-1").Inject(nomadtest.Delay(100 * time.Millisecond))
+		client := testkit.NewClient(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0),
+			nomad.WithTransport(hostsOf(cluster).wrap))
+		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+		for range 15 {
+			time.Sleep(2 * time.Second)
+			began := time.Now()
+			require.NoError(t, errorOf(client.Agent.Schedulers(t.Context())))
+			assert.Equal(t, 100*time.Millisecond, time.Since(began))
+		}
+	})
+}
+
+// The probes that discover the servers need the password of the copy that makes the call.
+func TestAgentCallOfCopyWithPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		cluster.Agent("client-1").Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
+			if _, _, ok := r.BasicAuth(); !ok {
+				w.WriteHeader(http.StatusUnauthorized)
+				return
+			}
+			respond(w, r)
+		})
+		client, err := testkit.NewClient(t, nomad.WithAddress("192.0.2.4:4646"), nomad.WithDiscovery(0),
+			nomad.WithTransport(hostsOf(cluster).wrap)).With(nomad.WithBasicAuth("user", "secret"))
+		require.NoError(t, err)
+		assert.NoError(t, errorOf(client.Agent.SchedulerConfig(t.Context())))
 	})
 }
 
@@ -261,7 +333,7 @@ func TestReloadOfOldAgentAfterFailover(t *testing.T) {
 			first.Stop()
 			require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
 			first.Start()
-			first.Inject(unmarked404(""), nomadtest.On("reload"))
+			first.Inject(unmarked(http.StatusNotFound, ""), nomadtest.On("reload"))
 			if failsProbe {
 				first.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 					w.Header().Set("Vary", "Accept-Encoding")

@@ -54,7 +54,7 @@ var (
 		`invalid method`,
 		`server only endpoint`,
 		`(nomad )?enterprise only( endpoint)?`,
-		`(failed to lookup \w+: )?[\w ]+ lookup failed: index error: .*`,
+		`(failed to lookup \w+: )?([\w -]+ lookup failed: )+index error: .*`,
 		`illegal base64 data at input byte \d+`,
 
 		// The request was forwarded, and the receiving agent rejected it with a 4xx status.
@@ -69,6 +69,9 @@ var (
 	// remoteFailure matches a list of errors that includes a failure to reach another server or
 	// Vault. Such a list does not mean that the job is invalid.
 	remoteFailure = regexp.MustCompile(`(?is)occurred:.*(rpc error|failed to lookup vault token)`)
+
+	// vaultDenial matches such a list if Vault was reached and has rejected the job's token.
+	vaultDenial = regexp.MustCompile(`(?is)failed to lookup vault token: .*code: 403`)
 
 	// missingParent matches the validation error for a job whose namespace or node pool does not
 	// exist.
@@ -96,5 +99,5 @@ func isRefusalMessage(message string) bool {
 // isInvalidJob reports whether message, the response to a request with a job, is a list of
 // validation errors.
 func isInvalidJob(message string) bool {
-	return errorList.MatchString(message) && !remoteFailure.MatchString(message)
+	return errorList.MatchString(message) && (!remoteFailure.MatchString(message) || vaultDenial.MatchString(message))
 }

@@ -66,6 +66,8 @@ func TestRefusals(t *testing.T) {
 		{dispatch, 500, noConn, []error{unavailable}},
 		{"/v1/acl/token/1", 500, "No path to region", []error{unavailable}},
 		{"/v1/jobs", 500, "1 error occurred:\n\t* failed to lookup Vault token: Vault is sealed", []error{unknown}},
+		{"/v1/jobs", 500, "1 error occurred:\n\t* failed to lookup Vault token: Code: 403. Errors: bad token", []error{invalid}},
+		{dispatch, 500, "one-time token lookup failed: index error: UUID must be 36 characters", []error{invalid}},
 		{dispatch, 500, "No cluster leader was found for the next step", []error{unavailable, unknown}},
 		{dispatch, 500, "RPC Error:: 404,Unknown job", []error{missing}},
 		{dispatch, 500, "RPC Error:: 500,node lookup failed: index error: UUID must be 36 characters", []error{invalid}},
@@ -167,7 +169,7 @@ func TestMultiregionJobMayBeStored(t *testing.T) {
 func TestRegionOfJob(t *testing.T) {
 	for job, want := range map[string]error{
 		`{"Region":"erope","Multiregion":null}`: nomad.ErrNotFound,
-		`{"Region":"global"}`:                   nomad.ErrUnavailable,
+		`{"Region":"global","Multiregion":{}}`:  nomad.ErrUnavailable,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			errs, _ := registerBothWays(t, job, 500, "No path to region")
@@ -247,4 +249,14 @@ func TestReadOutlastsRestartOfNode(t *testing.T) {
 			assert.GreaterOrEqual(t, time.Since(began), 4*time.Second)
 		})
 	}
+}
+
+func TestNodeReadWithShortTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const path = "/v1/client/allocation/1/stats"
+		agent := nomadtest.New(t).Agent("server-1")
+		agent.Inject(nomadtest.Status(500, "rpc error: EOF"), nomadtest.On(path), nomadtest.Times(1))
+		agent.Inject(nomadtest.Status(200, `{"Timestamp":1}`), nomadtest.On(path))
+		assert.NoError(t, getPath(t.Context(), agent.Client(nomad.WithTimeout(time.Second)), path))
+	})
 }

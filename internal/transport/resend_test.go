@@ -21,11 +21,11 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// unmarked404 returns a fault that responds with 404 and without Nomad's mark, as a proxy does.
-func unmarked404(body string) nomadtest.Fault {
+// unmarked returns a fault that responds without Nomad's mark, as a proxy does.
+func unmarked(status int, body string) nomadtest.Fault {
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 		w.Header().Set("Vary", "Origin") // This keeps nomadtest from adding the mark.
-		w.WriteHeader(http.StatusNotFound)
+		w.WriteHeader(status)
 		io.WriteString(w, body)
 	}
 }
@@ -66,7 +66,7 @@ func TestWriteIsNotResentAfterErrorPage(t *testing.T) {
 // These failures can also follow a write that was applied.
 func TestWriteIsNotResentAfterLateFailure(t *testing.T) {
 	for name, fail := range map[string]nomadtest.Fault{
-		"a proxy's 404 in plain text": unmarked404("no route"),
+		"a proxy's 404 in plain text": unmarked(http.StatusNotFound, "no route"),
 		"a lost connection":           nomadtest.Reset(),
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -85,7 +85,7 @@ func TestWriteIsNotResentAfterDenialOfProxy(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cluster, client := three(t, nomad.WithToken(nomadtest.ManagementToken))
 			for _, agent := range cluster.Agents() {
-				agent.Inject(nomadtest.Status(http.StatusForbidden, body), nomadtest.On("/v1/jobs"))
+				agent.Inject(unmarked(http.StatusForbidden, body), nomadtest.On("/v1/jobs"))
 			}
 			for _, err := range []error{put(t.Context(), client), nomad.Classify(postAsOthers(client))} {
 				assert.ErrorIs(t, err, nomad.ErrPermissionDenied, body)
@@ -94,6 +94,17 @@ func TestWriteIsNotResentAfterDenialOfProxy(t *testing.T) {
 			assert.Equal(t, isRefusal, len(cluster.Agent("server-2").Requests()) > 0, body)
 		})
 	}
+}
+
+// A program's own test injects a 403 with any text, and expects a plain denial.
+func TestInjectedDenialIsARefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent, client := warmedUp(t)
+		agent.Inject(nomadtest.Status(http.StatusForbidden, "no"))
+		err := put(t.Context(), client)
+		assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
+		assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
+	})
 }
 
 // A slow read is ended and sent again when there is a new leader. A write has to be left alone.
@@ -198,7 +209,7 @@ func TestReplacedNotFound(t *testing.T) {
 			mu.Unlock()
 			respond(w, r)
 		})
-		agent.Inject(unmarked404("<html>Not Found</html>"), nomadtest.On("/v1/job/gone"))
+		agent.Inject(unmarked(http.StatusNotFound, "<html>Not Found</html>"), nomadtest.On("/v1/job/gone"))
 		agent.Inject(registersJob, nomadtest.On("/v1/jobs"))
 		assert.ErrorIs(t, getPath(t.Context(), client, "/v1/job/gone"), nomad.ErrNotFound)
 		assert.NoError(t, put(t.Context(), client))
@@ -210,7 +221,7 @@ func TestReplacedNotFound(t *testing.T) {
 func TestErrorPagesHoldBackWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agent, client := warmedUp(t)
-		agent.Inject(unmarked404("<html>Not Found</html>"), nomadtest.For(5*time.Second))
+		agent.Inject(unmarked(http.StatusNotFound, "<html>Not Found</html>"), nomadtest.For(5*time.Second))
 		agent.Inject(registersJob, nomadtest.On("/v1/jobs"))
 		require.ErrorIs(t, put(t.Context(), client), nomad.ErrOutcomeUnknown)
 		require.ErrorIs(t, put(t.Context(), client), nomad.ErrOutcomeUnknown)
@@ -230,7 +241,7 @@ func TestNotFoundWithSlowProbe(t *testing.T) {
 			if row.isProbeSlow {
 				agent.Inject(nomadtest.Delay(3*time.Second), nomadtest.On("/v1/status/leader"))
 			}
-			agent.Inject(unmarked404("404 page not found"))
+			agent.Inject(unmarked(http.StatusNotFound, "404 page not found"))
 			ctx := t.Context()
 			if row.failsFast {
 				ctx = nomad.FailFast(ctx)

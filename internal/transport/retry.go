@@ -57,6 +57,9 @@ type retrier struct {
 	// withoutRole lists the agents that have rejected a request about one particular agent, because
 	// it needs a server and they are clients, or the reverse.
 	withoutRole []*agent
+
+	// roleErr is the last of these rejections, if the request has moved on to another agent.
+	roleErr error
 }
 
 // send runs the retry loop. It returns when the request has succeeded, must not be sent again, or
@@ -129,7 +132,8 @@ func (s *retrier) try(ctx context.Context, to *agent) result {
 	}
 	last := s.attempt(ctx, req, to)
 	s.report(ctx, last, began)
-	if req.attempts > 1 && countsAsFailure(last.err) {
+	isRetry := req.attempts > 1+len(s.withoutRole)
+	if isRetry && countsAsFailure(last.err) {
 		s.budgets.charge(req)
 	}
 	if req.isForAgent && req.mayHaveActed && s.monitor.hasAlternatives {
@@ -194,7 +198,7 @@ func (s *retrier) finish(ctx context.Context) result {
 		s.outcome.err = fmt.Errorf("%w (%w)", s.outcome.err, s.previousErr)
 	}
 	if s.request.isAboutOneAgent && errors.Is(s.outcome.err, ErrUnavailable) {
-		s.outcome.err = withFailoverHint(s.outcome.err)
+		s.outcome.err = s.explainNoFailover(s.outcome.err)
 	}
 	return s.outcome
 }

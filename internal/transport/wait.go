@@ -75,8 +75,9 @@ func (s *retrier) pause() (time.Duration, bool) {
 		}
 		pause = max(pause, response.retryAfter)
 		if req.hasMissedNode(response) {
-			// No probe can show when the node has reconnected, so use the longest backoff.
-			pause = max(pause, maxBackoff-failed.took)
+			// No probe can show when the node has reconnected, so use the longest backoff that
+			// leaves time for the retry.
+			pause = max(pause, min(maxBackoff-failed.took, time.Until(req.deadline)/2))
 		}
 	}
 	if req.needsPause() {
@@ -102,9 +103,11 @@ func hasWaited(err error) bool {
 }
 
 // waitsForCluster reports whether the request waits for the end of an outage instead of failing. A
-// request that is restricted to one particular agent never does.
+// request that is restricted to one particular agent does so only with WithWaitForReady, with which
+// a program waits for its agent to start.
 func (s *retrier) waitsForCluster() bool {
-	return s.request.pinned == nil && s.monitor.mayWait(s.request)
+	req := s.request
+	return (req.pinned == nil || req.isAboutOneAgent && req.config.WaitForReady) && s.monitor.mayWait(req)
 }
 
 // isHeldBack reports whether the request is a write that should be delayed until an outage is over,
