@@ -24,9 +24,14 @@ const socketAddress = "http://127.0.0.1"
 // because it stands among host names. A comma in a password or in a path does not match.
 var addressList = regexp.MustCompile(`(?i),\s*((https?|unix)://|$)|^(https?://)?[^/?#]*/?,[^/?#@]*$`)
 
+// firstUser matches the scheme, user and password of the first address in a list.
+var firstUser = regexp.MustCompile(`^\w+://[^/?#@]*@`)
+
 // splitAddresses returns the addresses in the value of api.Config.Address. There is at least one.
 func splitAddresses(value string) []string {
-	addresses := strings.Fields(strings.ReplaceAll(value, ",", " "))
+	// url.URL.String does not escape a comma in a password, which must not split the list.
+	escaped := firstUser.ReplaceAllStringFunc(value, strings.NewReplacer(",", "%2C").Replace)
+	addresses := strings.Fields(strings.ReplaceAll(escaped, ",", " "))
 	if len(addresses) == 0 || !addressList.MatchString(value) {
 		return []string{value}
 	}

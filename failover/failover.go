@@ -38,7 +38,9 @@ import (
 // [nomad.WithCompression](false) makes it several times faster.
 //
 // If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
-// of them on to another call of NewClient.
+// of them on to another call of NewClient. Do not build other URLs from it, because its path holds the
+// further addresses. As with the official client, it is nil if the first address is an IP address
+// without a scheme.
 //
 // WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
 // returns are not retried, and use only the credentials and TLS settings of config. A token from an

@@ -301,7 +301,7 @@ func TestURLStandsForTheList(t *testing.T) {
 	dead, a, guarded := deadAddress(t), startAgent(t), newAgent(t)
 	guarded.allow = func(r *http.Request) bool {
 		_, password, _ := r.BasicAuth()
-		return password == "secret"
+		return strings.HasPrefix(password, "secret")
 	}
 	guarded.Start()
 	withPassword := strings.NewReplacer("//", "//u:secret@").Replace
@@ -314,6 +314,7 @@ func TestURLStandsForTheList(t *testing.T) {
 		"one scheme":         dead + "," + a.Listener.Addr().String(),
 		"no scheme":          strings.ReplaceAll(dead+","+a.URL, "http://", ""),
 		"passwords":          withPassword(dead + "," + guarded.URL),
+		"comma in password":  strings.ReplaceAll(dead+","+guarded.URL, "//", "//u:secret%2C@"),
 		"password in second": dead + "," + withPassword(guarded.URL),
 	} {
 		t.Run(name, func(t *testing.T) {
