@@ -531,8 +531,9 @@ func WithCompression(enabled bool) Option {
 //
 // While the region's leader cannot be reached, as during an election, each retry also waits for a
 // leader: the first for up to 2 s, the second for 4 s, and later ones for 8 s, which adds up to
-// about 20 s by default. A new write waits up to the same time before it is first sent. Calls with
-// a context from [FailFast] do not wait. If n is 0, requests neither wait nor are retried.
+// about 20 s by default. A write that is not idempotent and starts during such an outage waits for
+// up to that total before it is first sent. Calls with a context from [FailFast] do not wait. If n
+// is 0, requests neither wait nor are retried.
 //
 // A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it
 // dispatches a job with an idempotency_token. With [WithAddresses], a request counts as failed only

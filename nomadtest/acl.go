@@ -161,8 +161,8 @@ const (
 	reason403
 
 	// With rpcError500, a client agent responds with 500 "rpc error: REASON". An agent that is also
-	// a server responds as with reason403. This style is for requests that a client agent handles
-	// itself: servers, and pprof for its own node.
+	// a server responds as with reason403. This style is for the requests that a client agent
+	// handles itself: /v1/agent/servers, and /v1/agent/pprof for its own node.
 	rpcError500
 
 	// With denied403, every agent responds with 403 "Permission denied", whatever its version and

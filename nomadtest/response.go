@@ -94,8 +94,8 @@ func forwardedError(err error) error {
 
 // writeError writes an error response.
 //
-// A forwarded error has a prefix, so like a real agent, writeError recognizes a permission error by
-// the end of its message.
+// Like a real agent, writeError turns a 500 into a 403 if the message ends in "Permission denied".
+// It checks only the end, because a forwarded error can start with "rpc error: ".
 func (a *machine) writeError(w http.ResponseWriter, err error) {
 	status := http.StatusInternalServerError
 	text := err.Error()

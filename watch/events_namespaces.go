@@ -73,8 +73,8 @@ func (n *namespaceWatch) awaitNew(ctx context.Context) error {
 		case n.hasNew:
 			return errNewNamespace
 		case errors.Is(err, nomad.ErrClosed):
-			// Closing the Client does not end an open stream, so wait instead of returning the
-			// error.
+			// Returning an error would end the event stream, which must stay open when the Client
+			// is closed. Wait for the stream to end instead.
 			<-ctx.Done()
 		case err != nil:
 			return err

@@ -248,8 +248,8 @@ func (c *conn) regainSlot(took time.Duration) bool {
 	a := c.agent
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	// The estimate falls at once but rises gradually, so that a single slow response does not allow
-	// extra connections to a nearby agent.
+	// The estimate falls at once but rises gradually. Otherwise one slow response could push it
+	// above highLatency, which lets the Pool open more than baseConns connections.
 	a.latency = min(took, a.latency*3/2+100*time.Microsecond)
 	if c.slot != nil {
 		return true

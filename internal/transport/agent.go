@@ -18,12 +18,13 @@ type agent struct {
 	// which distinguishes an agent's responses from a proxy's.
 	hasMark atomic.Bool
 
-	// hasSucceeded is set once a response has had status 200. It is maintained only while hasMark
-	// is false.
+	// hasSucceeded is set once this address has responded with status 200. It is not updated after
+	// hasMark has been set, because it is used only for addresses that never send the Vary header.
 	hasSucceeded atomic.Bool
 
-	// hasLeaderHeader is set once a response has included X-Nomad-KnownLeader. Fake agents in tests
-	// of the official client send that header too. It is maintained only while hasMark is false.
+	// hasLeaderHeader is set once a response has included X-Nomad-KnownLeader. That is a weaker
+	// sign of a real agent than hasMark, because fake agents in tests send the header too. It is
+	// not updated after hasMark has been set.
 	hasLeaderHeader atomic.Bool
 
 	// respondedAt is the time of the agent's last response, stored as a duration since epoch.
@@ -43,8 +44,8 @@ type agent struct {
 	// servedAt is the time at which a request last succeeded at this agent.
 	servedAt time.Time
 
-	// timedOutAt is the time at which the most recent call that timed out at this agent had started
-	// to wait for it.
+	// When a call times out while waiting for this agent, timedOutAt is set to the time at which
+	// that wait began. isSuspect checks whether the agent has responded since then.
 	timedOutAt time.Time
 
 	// notFoundAt is the time at which the last probe ended, if the response had status 404.
@@ -54,16 +55,16 @@ type agent struct {
 	// hasFailed is set if a request has failed since the last probe began.
 	hasFailed bool
 
-	// seemsDown is set if the last failure suggests that the agent is not running, because it was
-	// neither an error response from Nomad nor a rate limit.
+	// seemsDown is set if the last failure suggests that the agent is not running. Any failure
+	// does, except an error response from Nomad or a rate limit.
 	seemsDown bool
 
 	// isDiscovered is set if the address was found in the list of Raft peers. Once that server has
 	// been replaced, the address may belong to any other machine.
 	isDiscovered bool
 
-	// isBehindProxy is set if probes are refused unless they carry the Client's password or
-	// headers.
+	// isBehindProxy is set if a probe succeeded with the Client's password and custom headers, but
+	// was rejected without them. Probes of a discovered server include them only if it is set.
 	isBehindProxy bool
 }
 
@@ -80,8 +81,8 @@ type status struct {
 	servers    []string
 	serversErr error
 
-	// isInRegion is set if the agent reports the same leader for its own region as for the region
-	// that the Client's options name.
+	// isInRegion is set if the agent has shown that it belongs to the region named in the Client's
+	// options, by reporting the same leader for that region as for its own.
 	isInRegion bool
 
 	// refusesProbes is set if a probe without the Client's password and headers was refused.
@@ -116,10 +117,10 @@ func (a *agent) silence(since, now time.Time) time.Duration {
 	return min(now.Sub(since), now.Sub(epoch)-time.Duration(respondedAt))
 }
 
-// lateThreshold returns how long a response from the agent may take before it counts as late. The
-// threshold grows with the agent's latency, as measured by the last probe. The latency is rounded
-// down, because the monitor checks the threshold only at intervals, and one extra millisecond could
-// make it wait for the next check.
+// lateThreshold returns how long a response from the agent may take before it counts as late. It is
+// lateAfter plus the duration of the last probe, up to longTick. That duration is rounded down,
+// because the monitor checks for late responses only once per tick, so one extra millisecond could
+// delay it by a whole tick.
 func (a *agent) lateThreshold() time.Duration {
 	return min(lateAfter+a.lastProbeTime().Truncate(sharedProbeWindow), longTick)
 }
@@ -149,10 +150,10 @@ func (a *agent) expectedProbeTime() time.Duration {
 	return min(sharedProbeWindow+2*a.lastProbeTime(), a.lateThreshold())
 }
 
-// isServing reports whether a request can be sent to the agent without waiting for the result of a
-// running probe. That requires that the probe is not overdue, and that the agent has served a
-// request recently. If the request is too close to its deadline to wait, an agent at a configured
-// address does not need a recent success.
+// isServing reports whether the agent seems healthy enough to receive req without waiting for the
+// result of a running probe. The agent must not have gone silent during that probe or since a call
+// timed out, and it must have served a request recently. The last condition is dropped if req is
+// too close to its deadline to wait for a probe, unless the agent is a discovered server.
 func (a *agent) isServing(req *request) bool {
 	if a.isSuspect() || a.hasIgnoredProbe(a.expectedProbeTime()) {
 		return false
@@ -215,9 +216,9 @@ func (m *monitor) probeAgent(agent *agent, maxAge time.Duration) {
 	})
 }
 
-// checkForRefusal logs a warning if a proxy refuses the probes of an agent. A 404 is ambiguous,
-// because a proxy also sends it when it has no healthy server. It therefore counts as a refusal
-// only if two probes in a row got a 404, and another request succeeded between them.
+// checkForRefusal logs a warning if a proxy is blocking the probes of an agent. One 404 does not
+// prove that, because a proxy also responds with 404 when it has no healthy server. The warning is
+// logged for a 404 only if two probes in a row got one, and another request succeeded between them.
 func (m *monitor) checkForRefusal(agent *agent) {
 	err := agent.probe.err
 	servedBetween := !agent.notFoundAt.IsZero() && agent.servedAt.After(agent.notFoundAt)

@@ -48,7 +48,8 @@ func newAttempt(ctx context.Context, req *request, to *agent) *attempt {
 	attempt.ticket.ServerName = req.config.ServerName
 	attempt.ticket.FailsFast = req.isUrgent
 	attempt.ticket.SkipsQueue = req.route.skipsQueue
-	// A probe should give up quickly on an agent that is at its connection limit.
+	// HasAlternative makes a request give up quickly on an agent that is at its connection limit. A
+	// probe should do that even if there is no other agent to try.
 	attempt.ticket.HasAlternative = req.isProbe
 	attempt.ctx, attempt.cancel = context.WithCancelCause(agentconn.WithTicket(ctx, &attempt.ticket))
 	return attempt
@@ -66,9 +67,10 @@ func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result
 	attempt := newAttempt(ctx, req, to)
 	req.wasNomadConfirmed = t.monitor.isNomadConfirmed(req.config)
 	t.monitor.watch(attempt)
-	// The methods of package nomad put the timeout into their context, but external clients do not.
-	// Apply it here to blocking queries and to requests that configure one agent. The latter never
-	// fail over, so nothing else would end them if that agent hangs.
+	// The methods of package nomad put the Client's timeout into their context, but a request from
+	// an external client may have no timeout at all. Enforce the timeout here for blocking queries,
+	// and for requests that configure one agent. Those never fail over, so they would wait forever
+	// if that agent hung.
 	if !req.isFromLibrary && (req.blocking > 0 || req.isAboutOneAgent && req.route.configuresAgent) {
 		left := req.timeout() - time.Since(req.began)
 		defer time.AfterFunc(left, func() { attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()}) }).Stop()
@@ -81,7 +83,8 @@ func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result
 	if res == nil || isBuffered(res) {
 		attempt.end()
 	} else if err != nil {
-		// The attempt stays open so that the caller can read the rest of a long error message.
+		// The error response was too long to buffer. Stop watching the attempt, but do not end it,
+		// so that the caller can read the rest of the body.
 		attempt.monitor.forget(attempt)
 	}
 	req.acceptsNotFound = false
@@ -125,9 +128,10 @@ func (a *attempt) exchange(conns *connections) (*http.Response, error) {
 	return res, err
 }
 
-// examine performs the checks that need more than the response itself. It detects an agent that is
-// shutting down, finds out whether a region or server that Nomad could not find is down or does not
-// exist, and waits for a stream to begin.
+// examine makes the checks on a response that may need probes or further reading. It turns the
+// empty response of an agent that is shutting down into an error. If Nomad could not find a region
+// or a server, examine finds out whether it is down or does not exist. For a stream, it waits until
+// the stream has begun.
 func (t *Transport) examine(attempt *attempt, res *http.Response, failed error) (*http.Response, error) {
 	req := attempt.request
 	if t.isFromStoppingAgent(attempt, res) {
@@ -158,11 +162,11 @@ func (t *Transport) examine(attempt *attempt, res *http.Response, failed error) 
 	return res, nil
 }
 
-// beginEvents waits for the first byte of an event stream.
+// beginEvents waits for the first byte of an event stream, and returns an error if none arrives.
 //
-// Since Nomad 1.11.2, a stream that fails also begins with status 200. It then ends without any
-// data after up to 20 s, or stays silent if a client agent is forwarding it. A working stream has
-// data to read immediately.
+// Since Nomad 1.11.2, an agent responds with status 200 even if it cannot start the stream. The
+// response then ends without any data within 20 s, or stays silent if a client agent is forwarding
+// it. A working stream sends its first data immediately.
 func (t *Transport) beginEvents(attempt *attempt, res *http.Response) error {
 	const longest = 30 * time.Second
 	events := bufio.NewReader(res.Body)

@@ -87,7 +87,8 @@ func (b *bufferedBody) Close() error {
 	return nil
 }
 
-// errStillOpen is returned by an interruptibleBody, once, if the body has not ended in time.
+// errStillOpen is returned by the Read of an interruptibleBody when its timeout expires before the
+// body has ended.
 var errStillOpen = errors.New("the response has not ended yet")
 
 // An interruptibleBody makes one Read return errStillOpen when a timeout expires. The caller can

@@ -14,8 +14,8 @@ import (
 // budgetSize is the number of failed retries that a full budget allows.
 const budgetSize = 100
 
-// budgetWait is how long a call waits for a budget that other calls have reserved, before
-// awaitBudget decides whether the call may be retried without a reservation.
+// budgetWait is how long a call waits when other calls have reserved all that is left of its retry
+// budget. After that, awaitBudget may let the call retry without a reservation, or give up.
 const budgetWait = 2 * time.Second
 
 // budgets holds the retry budgets, which keep retries from multiplying the load on a struggling
@@ -39,8 +39,8 @@ type budgets struct {
 type budgetKey struct {
 	address, region, resource, token string
 
-	// isDenied gives denied requests their own budget, because a token may lack permission for just
-	// one object.
+	// isDenied is set for requests that failed with ErrPermissionDenied. They get their own budget,
+	// because a token that is denied access to one object may still work for others.
 	isDenied bool
 }
 
@@ -115,9 +115,10 @@ func (b *budgets) spend(key budgetKey) {
 	}
 }
 
-// canAffordFailover reports whether the budget allows an attempt at another agent. If other calls
-// have reserved the budget, a request that can be retried after a backoff skips the failover
-// instead of waiting for the budget.
+// canAffordFailover reports whether the retry budget allows an attempt at another agent. If other
+// calls have reserved the rest of the budget, it normally waits for them. It returns false at once
+// if err is temporary and the request may wait for the cluster, because that request can still be
+// retried after a backoff.
 func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	if isUnsent(err) || wasAbandoned(err) {
 		return true
@@ -125,7 +126,8 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	if !errors.Is(err, ErrUnavailable) || !s.waitsForCluster() {
 		return s.awaitBudget(ctx)
 	}
-	// An agent without a leader reports its error within this time.
+	// Keep the reservation long enough to see whether the attempt fails for lack of a leader, which
+	// an agent reports only after leaderWait.
 	maxHold := leaderWait + time.Second
 	if s.request.mayTakeLong() {
 		maxHold = time.Second
@@ -134,28 +136,29 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	return s.release != nil
 }
 
-// canAffordRetry reports whether the budget allows a retry. A request gets one retry without budget
-// if an outage or an election has ended since it began, because failures at the start of the outage
-// may have emptied the budget.
+// canAffordRetry reports whether the retry budget allows a retry. If an outage or an election has
+// ended since the request began, the request gets one retry regardless of the budget, which the
+// failures at the start of the outage may have used up.
 func (s *retrier) canAffordRetry(ctx context.Context) bool {
 	if wasAbandoned(s.outcome.err) {
 		return true
 	}
 	if !s.hadFreeRetry && s.monitor.hasRecovered(s.request) {
 		s.hadFreeRetry = true
-		// This retry does not count toward Config.Retries either. The request may need another one,
-		// because a load balancer can take longer to recover than the cluster.
+		// Do not count this retry toward Config.Retries. It may fail because a load balancer takes
+		// longer to recover than the cluster, and the request then needs another one.
 		s.retries--
 		return true
 	}
 	return s.awaitBudget(ctx)
 }
 
-// awaitBudget reports whether the budget allows another attempt. While other retries have reserved
-// the budget, it waits for them to finish.
+// awaitBudget reports whether the retry budget allows another attempt. If other retries have
+// reserved all that is left of the budget, it waits for them to finish.
 //
-// After budgetWait, the call goes ahead if most of the budget is left. Otherwise it gives up,
-// unless it is allowed to wait for the cluster and has not been rate limited.
+// Once the call has waited for budgetWait, it goes ahead without a reservation if more than half of
+// the budget is unspent. Otherwise it keeps waiting only if it may wait for the cluster to recover
+// and has not been rate limited.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
 	mayKeepWaiting := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
 	for ctx.Err() == nil {

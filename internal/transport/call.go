@@ -76,8 +76,8 @@ type Endpoint struct {
 	// have it.
 	Since string
 
-	// Unhealthy is the error status with which the endpoint sends a regular health report when
-	// something is unhealthy.
+	// Unhealthy is the status code that a health endpoint uses to report that something is
+	// unhealthy. A health report with this status is returned as a result and not as an error.
 	Unhealthy int
 
 	// Secrets matches the parts of the endpoint's error messages that must be redacted.
@@ -144,8 +144,9 @@ func (c *Call) NewError(status int, text string, kinds ...error) *StatusError {
 	return c.request.statusError(status, text, kinds...)
 }
 
-// HasUnknownToken reports whether the request's token has since been replaced, or is rejected by
-// the last agent that was tried. It sends up to two probes to find out.
+// HasUnknownToken reports whether the request's token seems to be invalid: either the token file
+// now contains a different token, or the last agent that was tried rejects a probe with this one.
+// It sends up to two probes.
 func (c *Call) HasUnknownToken(ctx context.Context) bool {
 	req := c.request
 	isRefused := func(path string) bool {

@@ -16,7 +16,8 @@ func certificateHint(err error, req *request, conns *connections) string {
 		if req.isFromLibrary {
 			return fields + " or " + variables
 		}
-		// A program that uses an external client may not configure TLS through nomad.TLS.
+		// Name only the environment variables, because a program that uses an external client might
+		// not configure TLS through nomad.TLS.
 		return variables + " (or the same setting in your program)"
 	}
 	const refused = "the agent refused the client certificate"

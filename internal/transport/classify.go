@@ -21,9 +21,9 @@ var (
 	unknownTarget = regexp.MustCompile(`^(rpc error: )*unknown (nomad server |node "|node$)`)
 
 	// lostConnection matches the messages of an agent that has lost its connection to another
-	// agent. It mostly looks for the cause at the end of the message, because prefixes such as "rpc
-	// error: failed to" also occur in permanent errors. Windows localizes the cause, so there it
-	// matches the name of the system call instead.
+	// agent. Most alternatives match the network error at the end of the message, because prefixes
+	// such as "rpc error: failed to" also occur in permanent errors. Windows translates the text of
+	// network errors, so the pattern also matches the names of its system calls.
 	lostConnection = regexp.MustCompile(`failed to (get conn|start stream): |rpc error: (.*: )?(unexpected )?eof$|` +
 		`: (connection (refused|reset|reset by peer|write timeout)|broken pipe|i/o timeout|i/o deadline reached|keepalive timeout|no route to host|` +
 		`connection timed out|operation timed out|network is (unreachable|down)|host is down|software caused connection abort|` +
@@ -134,10 +134,10 @@ func (r *request) isFromProxy(header http.Header) bool {
 	return !isFromNomad && (r.agent.hasMark.Load() || r.config.WaitForReady || r.wasNomadConfirmed)
 }
 
-// isUnmarkedRefusal reports whether a 404 in response to a write should be attributed to Nomad
-// although it lacks the Vary header that agents add. That is the case if the successful responses
-// from this address lack the header too, and the message does not look like a proxy's. The
-// Transport has to decide from these signs, because it cannot repeat the write to find out.
+// isUnmarkedRefusal reports whether a 404 in response to a write came from Nomad, even though it
+// lacks the Vary header that agents add. A read could be repeated to find out, but a write cannot.
+// So the 404 is attributed to Nomad if successful responses from this address lack the header too,
+// and the message does not look like a proxy's.
 func (r *request) isUnmarkedRefusal(message string) bool {
 	neverMarks := r.agent.hasSucceeded.Load() && !r.agent.hasMark.Load()
 	return r.repeat != always && neverMarks && message != noRoute && !strings.HasPrefix(message, "<")
@@ -183,13 +183,13 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 	}
 	switch {
 	case status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect:
-		// http.Client returns these redirects only if it cannot send the body again.
+		// http.Client follows a 307 or 308 by itself, unless it cannot send the body again.
 		return means("the body of the request can be sent only once", ErrRedirect)
 	case status < 400:
 		return nil, ""
 	case status == http.StatusConflict, conflict.MatchString(text):
-		// This case comes early because the body of a 409 can be a Nomad variable with arbitrary
-		// text.
+		// Check for a conflict before the cases below search the text, because the body of a 409
+		// can be a Nomad variable with arbitrary content.
 		return means("", ErrConflict)
 	case strings.HasSuffix(text, jobIsInvalid) && missingParent.MatchString(text):
 		return means("", ErrInvalidArgument, ErrNotFound)

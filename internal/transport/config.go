@@ -22,9 +22,8 @@ type Config struct {
 	// Discovery is nil unless WithDiscovery is used.
 	Discovery *Discovery
 
-	// ServerName is the name to expect in the agent's certificate. It overrides the name in the TLS
-	// configuration only if that name is one of Nomad's standard names, such as
-	// server.global.nomad.
+	// ServerName is the name to expect in the agent's certificate. It replaces a standard Nomad
+	// name in the TLS configuration, such as server.global.nomad, but never a custom name.
 	ServerName string
 
 	// HasCertFiles is set if the certificates are read from files, which may be replaced at any
@@ -40,8 +39,8 @@ type Config struct {
 
 	Timeout time.Duration
 
-	// StreamTimeout takes the place of Timeout for streams, to which http.Client.Timeout does not
-	// apply.
+	// StreamTimeout limits how long a stream may take to start. It is separate from Timeout, which
+	// can come from the Timeout of the program's http.Client.
 	StreamTimeout time.Duration
 
 	Retries      int
@@ -82,7 +81,7 @@ func (c *Config) display(agent *agent) string {
 func (c *Config) addressOf(req *http.Request) (index int, path string) {
 	path = req.URL.EscapedPath()
 	if strings.Contains(req.URL.Path+"/", "/../") {
-		// Such a path could escape from the path prefix of an address.
+		// Match no address, because ".." could lead outside the address's path prefix.
 		return -1, path
 	}
 	for i, address := range c.Addresses {

@@ -90,9 +90,11 @@ func (c *connections) send(req *request, httpReq *http.Request) (*http.Response,
 	hasCustomTransport := c.config.HTTPClient != nil
 	switch {
 	case req.config.Compression && httpReq.Header["Accept-Encoding"] != nil:
-		// Keep the header. The caller that asked for compression also decompresses the response.
+		// Keep the request's Accept-Encoding header. The code that set it also decompresses the
+		// response.
 	case hasCustomTransport:
-		// Without this header, an http.Transport would ask for gzip.
+		// Ask for an uncompressed response explicitly, because an http.Transport asks for gzip if
+		// the header is missing.
 		httpReq.Header.Set("Accept-Encoding", "identity")
 	default:
 		// Agents respond much faster without compression.
@@ -181,8 +183,8 @@ func (c *connections) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 // A connectionError is an error that a custom transport returned after it had obtained a
-// connection. It counts as temporary unless it is known to be permanent, so that this package does
-// not need a list of the temporary errors of HTTP/2 and other protocols.
+// connection. Such an error is assumed to be temporary unless it is known to be permanent. The
+// opposite default would require a list of the temporary errors of HTTP/2 and other protocols.
 type connectionError struct{ error }
 
 func (e connectionError) Unwrap() error { return e.error }
@@ -231,9 +233,10 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// followOnlyToHTTPS is the redirect policy for external clients. It follows a redirect from http to
-// https with the same host and path, so that the request keeps the Client's credentials. All other
-// redirects are returned to the caller.
+// followOnlyToHTTPS is the redirect policy for external clients. It follows only a redirect from
+// http to https with the same host and path. If the external client followed that redirect itself,
+// the new request would lack the Client's credentials. All other redirects are returned to the
+// caller.
 func followOnlyToHTTPS(req *http.Request, via []*http.Request) error {
 	from := via[len(via)-1].URL
 	if from.Scheme == req.URL.Scheme || from.Path != req.URL.Path || checkRedirect(req, via) != nil {

@@ -54,8 +54,8 @@ type StatusError struct {
 	StatusCode int
 	Message    string
 
-	// Body may contain secrets. It is a pointer because package fmt prints only the address of a
-	// pointer to a string.
+	// Body is the response body, which may contain secrets. It is a pointer so that printing the
+	// struct with package fmt shows an address instead of the text.
 	Body *string
 
 	// Hint explains the message, or says what to do about it.
@@ -93,8 +93,8 @@ func (e *StatusError) Error() string {
 	if e.Hint != "" {
 		builder.WriteString(": " + e.Hint)
 	}
-	// Say that the outcome is unknown. If the error also matches another sentinel error, its
-	// message alone would suggest that the write was rejected.
+	// If the error also matches another sentinel error, the message alone would suggest that the
+	// write was rejected. So add that the write may have taken effect.
 	if e.Is(ErrOutcomeUnknown) && len(e.Kinds) > 1 {
 		builder.WriteString(": " + outcomeUnknown)
 	}
@@ -113,8 +113,8 @@ type requestError struct {
 	text string
 	err  error
 
-	// address and reason repeat two parts of text. They are empty unless the error is about a
-	// single request.
+	// address is the agent's address, and reason is the cause of the failure. Both also appear in
+	// text. They are empty unless the error is about a single request.
 	address, reason string
 }
 

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// probeInterval is how long the agent in use receives requests before it is probed again. It is
-	// short enough for the Client to leave an isolated server before that server starts to list the
-	// other servers as failed.
+	// probeInterval is how often the agent in use is probed while it receives requests. A server
+	// that is cut off from its cluster eventually reports all other servers as failed, and the
+	// interval is short enough for the Client to switch away before that happens.
 	probeInterval = 10 * time.Second
 
 	// hungAfter is how long an agent may stay silent during a probe before it is considered hung.
@@ -72,8 +72,8 @@ func (m *monitor) rankOf(agent *agent) (rank, error) {
 	case errors.Is(err, ErrNoLeader):
 		return leaderless, err
 	case isInUse && (errors.Is(err, ErrTooManyRequests) || lacksPassword(err)):
-		// The probe was rate limited or lacked a password, which says nothing about the agent's
-		// health.
+		// A probe that was rate limited or lacked a password says nothing about the agent's health,
+		// so assume that the agent in use is still healthy.
 		return seesLeader, nil
 	default:
 		return unusable, err
@@ -159,9 +159,10 @@ func isRecentAt(at time.Time) func(*probe) bool {
 	}
 }
 
-// best returns the highest-ranked agent that is not in except, preferring the earlier one in a tie.
-// It starts a probe for every agent whose result does not satisfy isCurrent. isSettled is false
-// while it is worth waiting for running probes, which could change the choice.
+// best returns the highest-ranked agent that is not in except. In a tie, it prefers the agent that
+// comes first in the list. It skips agents whose last probe does not satisfy isCurrent, and probes
+// them again. isSettled is false if the caller should wait for those probes, because they could
+// change the choice.
 func (m *monitor) best(except []*agent, isCurrent func(*probe) bool) (best *agent, bestRank rank, isSettled bool) {
 	isSettled = true
 	isWorthWaiting := false
@@ -180,8 +181,9 @@ func (m *monitor) best(except []*agent, isCurrent func(*probe) bool) (best *agen
 			bestRank = rank
 		}
 	}
-	// While the region's servers are unknown, every probe is awaited, because another agent may yet
-	// turn out to be in a different cluster.
+	// An agent that sees the leader is good enough, so wait only briefly, and only for agents
+	// earlier in the list. While the region's servers are unknown, keep waiting for all probes,
+	// because one may show that the agents belong to different clusters.
 	if bestRank == seesLeader && m.region.isKnown() {
 		isSettled = !isWorthWaiting
 	}
@@ -201,10 +203,11 @@ func (m *monitor) compareAgents() {
 	}
 }
 
-// compareSilent handles an agent in use whose probe is late. It probes the other agents, and
-// switches if the silent agent is hung. If a call has already timed out at the silent agent, it
-// switches as soon as an agent with a leader responds. Otherwise a program whose timeouts are all
-// shorter than hungAfter might never fail over.
+// compareSilent decides whether to switch agents when the agent in use is late in answering a
+// probe. It probes the other agents, and switches to one of them once the agent in use has been
+// silent for hungAfter. If a call has already timed out at the silent agent, it switches as soon as
+// an agent that sees a leader responds. Without that rule, a program whose timeouts are all shorter
+// than hungAfter might never fail over.
 func (m *monitor) compareSilent(current *agent) {
 	beganLater := func(probe *probe) bool { return !probe.resultBegan.Before(current.probe.began) }
 	best, bestRank, isSettled := m.best([]*agent{current}, beganLater)
@@ -219,8 +222,9 @@ func (m *monitor) compareSilent(current *agent) {
 }
 
 // reportTimeout tells the monitor that a call's context ended while the call was waiting for an
-// agent. since is the start of that wait. If the agent is in use, was silent throughout, and had
-// enough time to respond, the monitor probes it. It locks m.mu.
+// agent. The since argument is the time at which that wait began. The monitor probes the agent if
+// it is the agent in use, and it sent no response during the wait although it had enough time to.
+// It locks m.mu.
 func (m *monitor) reportTimeout(req *request, agent *agent, since time.Time) {
 	if !m.hasAlternatives || req.pinned != nil {
 		return
@@ -269,7 +273,8 @@ func (a *agent) grace(rank rank) time.Duration {
 	case rank == leaderless && hasJoined:
 		return electionGrace
 	case a.probe.err != nil && !isUnsent(a.probe.err):
-		// A single probe can get lost, so wait for a second one to fail.
+		// One failed probe may be a fluke. A short grace period makes the monitor send a second
+		// probe before it switches.
 		return sharedProbeWindow
 	}
 	return 0
@@ -297,10 +302,10 @@ func (m *monitor) learnFrom(current *agent) {
 	}
 }
 
-// reviewAgent checks the agent that an attempt is waiting for. It probes the agent if the response
-// is late, at intervals that grow with the wait. If the monitor has switched to a better agent,
-// reviewAgent cancels the attempt so that the request can go there. An attempt that is unsafe to
-// repeat keeps running until the request's deadline.
+// reviewAgent checks the agent that an attempt is waiting for. While the response is late, it
+// probes the agent at growing intervals. If the monitor has switched to a better agent, reviewAgent
+// cancels the attempt so that the request can be sent to that agent. If the request is unsafe to
+// repeat and has already been sent, the attempt keeps running until the request's deadline.
 func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	req := attempt.request
 	current := m.inUse.Load()
@@ -321,8 +326,8 @@ func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	case attempt.isOpen, req.repeat != never && !req.isForAgent, attempt.ticket.Withdraw():
 		attempt.cancel(&cause{err: errAgentSwitched})
 	case !now.Before(req.deadline.Add(req.Wait)):
-		// The agent may still act on the request, but its deadline has passed. Cancel it here,
-		// because the request of an external client may have no timeout of its own.
+		// The request cannot be moved to another agent, and its deadline has passed. Cancel it
+		// here, because a request from an external client may have no timeout of its own.
 		attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()})
 	}
 }
@@ -331,7 +336,8 @@ func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 // or timed out at that agent, it probes again much sooner.
 func (m *monitor) refreshAgentInUse() {
 	current := m.inUse.Load()
-	// A failed request calls for a prompt probe if the agent's last probe did not show the problem.
+	// If the agent seems to be down although its last probe succeeded, that result is out of date,
+	// so probe again almost at once.
 	isNews := current.seemsDown && current.probe.err == nil
 	switch {
 	case current.isSuspect(), current.hasFailed && isNews:

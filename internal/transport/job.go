@@ -33,8 +33,8 @@ func (r *request) readJob(ctx context.Context) error {
 		r.jobRegion = sent.Job.Region
 	}
 	if r.namespace+r.region == "" {
-		// The Client has no namespace or region to add, so the request is left as it was. In
-		// particular, a body that could be read only once is still sent only once.
+		// The Client has no namespace or region to add, so leave the request unchanged. decodeBody
+		// has made the body repeatable. Undo that if the caller's body could be read only once.
 		if isOneShot {
 			body, _ := r.body.open()
 			r.body = requestBody{upload: &upload{body: body}, length: r.original.ContentLength}

@@ -71,9 +71,9 @@ func (m *monitor) probeRole(first *agent) {
 	})
 }
 
-// awaitsLocalAgent reports whether requests should wait for a running probe whose result may make
-// the Client switch back to the first configured address. That is worthwhile only if the probe has
-// just started and the previous one was quick.
+// awaitsLocalAgent reports whether requests should wait for a running probe of the first configured
+// address, because the result may let the Client switch back to that client agent. Requests wait
+// only if the probe is likely to end soon: it has just started, and the previous one was quick.
 func (m *monitor) awaitsLocalAgent() bool {
 	endsSoon := func(probe *probe) bool {
 		return probe.isRunning && time.Since(probe.began) < lateAfter && probe.ended.Sub(probe.resultBegan) < lateAfter

@@ -36,12 +36,12 @@ func (t *Transport) explainMissing(attempt *attempt, err error) error {
 	case !isNoPath(err):
 		return err
 	case region == "" && req.route.isAgentEndpoint():
-		// This request involves no other region, so the error must come from a client agent that is
-		// configured for a region which its servers do not know.
+		// This request names no region, so the missing region must be the agent's own. That happens
+		// when a client agent is configured for a region that its servers do not know.
 		explained.addNote(regionIsMissing)
 	case region == "", req.isMultiregion:
-		// It is unclear which region is missing. It could be the authoritative region, or any
-		// region of a multiregion job.
+		// Add no note, because it is unclear which region Nomad could not reach. It could be the
+		// authoritative region, or any region of a multiregion job.
 	case t.monitor.regionExists(ctx, req, region):
 		explained.addNote(regionIsDown)
 	case t.monitor.gossip(ctx, req).isComplete:
@@ -112,7 +112,6 @@ func (m *monitor) gossip(ctx context.Context, req *request) gossip {
 	members := m.members[token]
 	if members == nil {
 		if m.members == nil {
-			// The map is allocated on first use, because few Clients ever need it.
 			m.members = map[string]*membersProbe{}
 		}
 		members = new(membersProbe)

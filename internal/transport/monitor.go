@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// The monitor reviews waiting requests every shortTick. If they are all blocking queries,
-	// streams or other requests that are expected to take long, longTick is enough.
+	// shortTick is the interval at which the monitor checks the requests that are waiting for a
+	// response. It uses longTick instead if all of them are expected to take long, as blocking
+	// queries and streams are.
 	shortTick = 100 * time.Millisecond
 	longTick  = time.Second
 
@@ -61,10 +62,10 @@ type monitor struct {
 	// Probes are not counted.
 	demand int
 
-	// config supplies the password and headers for the probes of agents. It comes from the last
-	// successful request, because a copy of the Client may have wrong credentials. While
-	// hasSucceeded is false, it comes from the latest request instead. That is the case before the
-	// first success, and after a probe has been denied.
+	// config supplies the password and headers that probes send. Copies of a Client share the
+	// monitor, and some may have wrong credentials, so config is taken from the last successful
+	// request. hasSucceeded is false before the first success and after a probe has been denied.
+	// While it is false, config is taken from the latest request instead.
 	config       *Config
 	hasSucceeded bool
 
@@ -245,7 +246,8 @@ func (m *monitor) update() {
 	}
 }
 
-// watch starts to watch an attempt, if a failover or a new leader could be a reason to cancel it.
+// watch registers an attempt with the monitor, which can then cancel it after a failover or a
+// change of leader. It does nothing if the attempt would not be canceled in either case.
 // It locks m.mu.
 func (m *monitor) watch(attempt *attempt) {
 	req := attempt.request
@@ -329,7 +331,8 @@ func (m *monitor) report(req *request, last result) {
 		last.agent.servedAt = time.Now()
 		m.config = req.config
 		m.hasSucceeded = true
-		// A Raft index in the response shows that a server has handled the request.
+		// A Raft index in the response shows that a server has handled the request, so this success
+		// can end an outage.
 		if last.res.Header.Get(indexHeader) != "" && !req.route.isLocal {
 			m.leaderOf(req.targetRegion()).addSuccess(req, last.took)
 		}

@@ -18,9 +18,9 @@ import (
 // transportError classifies an error from http.Client. The result says whether the failure is
 // temporary, and whether the request is known to be unsent.
 func (a *attempt) transportError(conns *connections, err error) error {
-	// Trust the error to say that the request was unsent only if the request reached the pool. A
-	// custom transport may return the context's cause, which can be the error of a different
-	// request.
+	// Believe an error that says "not sent" only if this request went through the pool. A custom
+	// transport may return the cause of a canceled context, and that cause can be the "not sent"
+	// error of a different request.
 	isUnsent := a.ticket.HasReachedPool() && agentconn.IsUnsent(err)
 	meaning := a.transportMeaning(conns, err, isUnsent)
 	if isUnsent {
@@ -29,8 +29,8 @@ func (a *attempt) transportError(conns *connections, err error) error {
 	return meaning
 }
 
-// transportMeaning does the part of transportError's work that applies to any transport. It
-// classifies err by its type and by the state of the attempt's context.
+// transportMeaning classifies err by its type and by the state of the attempt's context. isUnsent
+// is true if the pool has reported that the request was never sent.
 func (a *attempt) transportMeaning(conns *connections, err error, isUnsent bool) error {
 	if failed := (*url.Error)(nil); errors.As(err, &failed) {
 		// Drop the URL from the message, because it includes the query.

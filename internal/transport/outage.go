@@ -109,8 +109,8 @@ func (s *outageState) addFailure(reason error) {
 	s.reason = reason
 }
 
-// isBeingProbed reports whether there is an outage that is being probed continually, which means
-// that requests are waiting for it to end.
+// isBeingProbed reports whether there is an outage for which a probe is running or has just ended.
+// That is the case while requests are waiting for the outage to end.
 func (s *outageState) isBeingProbed() bool {
 	return s.outage != nil && !s.probe.isDue(2*probePause)
 }
@@ -125,9 +125,9 @@ func (s *outageState) end() {
 	s.isReady = true
 }
 
-// addFailure records a failed request. Every failure counts against the leader, because the leader
-// is also unreachable if no server can be reached. Only a request that does not need the leader
-// counts against the servers as well.
+// addFailure records a failed request as a sign of a possible outage. Every failure is recorded in
+// leaderOutage. If any server could have answered the request, the failure is also recorded in
+// serverOutage.
 func (s *leaderState) addFailure(req *request, reason error) {
 	s.usedAt = time.Now()
 	s.leaderOutage.addFailure(reason)
@@ -149,9 +149,9 @@ func (s *leaderState) addSuccess(req *request, took time.Duration) {
 	}
 }
 
-// isInDoubt reports whether there may be an outage, so that a probe is needed. It requires two
-// recent failures, because a single one, such as a lost connection, is cheaper to retry than to
-// investigate. With WithWaitForReady, it also returns true until the region has been reached once.
+// isInDoubt reports whether an outage is likely enough to justify a probe. That takes two recent
+// failures, because after a single one, such as a lost connection, a retry is cheaper than a probe.
+// With WithWaitForReady, isInDoubt also returns true until the region has been reached once.
 func (s *outageState) isInDoubt(config *Config) bool {
 	return s.failures >= 2 && time.Since(s.lastFailure) <= failureMemory || config.WaitForReady && !s.isReady
 }
@@ -205,7 +205,8 @@ func (m *monitor) awaitLeader(ctx context.Context, req *request, limit time.Dura
 		if isCurrent && state.outage == nil {
 			break
 		}
-		// While no server is reachable, a separate probe for the leader would be pointless.
+		// If probes already show that no server is reachable, the leader is unreachable too. Use
+		// that result instead of sending a separate probe for the leader.
 		servers := &m.leaderOf(req.targetRegion()).serverOutage
 		if state != servers && servers.isBeingProbed() {
 			state.outage = servers.outage
@@ -234,7 +235,7 @@ func (m *monitor) probeReachable(state *outageState, req *request) {
 	probe.failsFast = false
 	var body []byte
 	m.start(&state.probe, func() error {
-		// An agent without a leader reports its error within this timeout.
+		// An agent without a leader takes leaderWait to report that, so allow a little longer.
 		return m.fetchFromAgentInUse(probe, leaderWait+time.Second, &body)
 	}, func() {
 		err := state.probe.err
@@ -261,11 +262,13 @@ func (m *monitor) probeReachable(state *outageState, req *request) {
 
 // isOutage reports whether a probe's error indicates an outage.
 //
-// A closed connection or a 404 is ambiguous. It can come from a load balancer without a healthy
-// server, but also from a proxy that forwards only certain paths. Either error prolongs an existing
-// outage, but starts one only if the last request failed in a similar way. A 404 or a proxy's error
-// page also starts one if a Client with WithWaitForReady has not reached Nomad yet. A probe that is
-// rate limited neither starts nor ends an outage.
+// A closed connection or a 404 is ambiguous. It can come from a load balancer that has no healthy
+// server, but also from a proxy that blocks the probe's path and forwards other requests. So these
+// errors start an outage only if the last request failed in a similar way, although they always
+// prolong an existing one.
+//
+// With WithWaitForReady, a proxy's 404 or error page counts as an outage until the Client has
+// reached Nomad once. A probe that is rate limited neither starts nor ends an outage.
 func (s *outageState) isOutage(err error, config *Config, regionExists bool) bool {
 	switch {
 	case config.WaitForReady && !s.isReady && (isProxyNotFound(err) || isErrorPage(err)):
@@ -361,8 +364,8 @@ func (m *monitor) fetchFromAgentInUse(probe *request, timeout time.Duration, out
 		err = attempt.fetch(m.conns, out)
 	}
 	if err == nil && to.wasStopping() {
-		// An agent that is shutting down still forwards about half of all requests, so this success
-		// proves nothing.
+		// The agent was recently seen shutting down. Such an agent still forwards about half of its
+		// requests, so treat the probe as failed even though it got through.
 		err = probe.wrap(failure{error: errStopping, temporary: true})
 	}
 	if errors.Is(err, ErrUnavailable) {

@@ -38,18 +38,18 @@ func (r *request) hasNotActed(err error) bool {
 // suggests that it was rejected.
 func (r *request) mayFailAfterWriting(response *StatusError) bool {
 	if r.isMultiregion {
-		// Nomad stores a multiregion job before it contacts the other regions, and may return any
-		// of their errors. Even a 403 proves nothing, because agents derive that status from the
-		// text of an error.
+		// Nomad stores a multiregion job before it contacts the other regions, so an error from one
+		// of those regions arrives after the write. That includes a 403, because an agent turns any
+		// error that ends in "Permission denied" into a 403.
 		return response.StatusCode == http.StatusForbidden || response.StatusCode == http.StatusInternalServerError
 	}
 	return r.isProxyDenial(response) || r.route.agentsResend && response.Is(ErrUnavailable)
 }
 
-// isProxyDenial reports whether a 403 appears to come from a proxy. That is the case if it lacks
-// both the Vary header that this agent has sent before and Nomad's message for a rejected request.
-// A proxy can send a 403 in place of the response to a write that Nomad has applied, so its 403
-// does not prove that the write is safe to try at another agent.
+// isProxyDenial reports whether a 403 appears to come from a proxy: it lacks the Vary header that
+// this agent has sent before, and its message is not one of Nomad's. Such a 403 does not prove that
+// a write had no effect, because a proxy can send it in place of Nomad's response to a write that
+// was applied.
 func (r *request) isProxyDenial(response *StatusError) bool {
 	lacksMark := !response.hasMark && r.agent != nil && r.agent.hasMark.Load()
 	return response.StatusCode == http.StatusForbidden && lacksMark && !isRefusalMessage(response.Message)
@@ -76,14 +76,15 @@ func isRefusal(response *StatusError) bool {
 	case response.note == messageIsCut:
 		return false
 	case status == http.StatusTooManyRequests:
-		// An agent's own 429 proves nothing, because with TLS the agent may still run a request
-		// that arrived on a connection which it refuses. This holds for http:// addresses too,
-		// because a proxy may use TLS to reach the agent.
+		// A 429 from an agent at its connection limit does not prove that the request had no
+		// effect: over TLS, the agent may run the request even though it refuses the connection.
+		// This also applies to http:// addresses, because a proxy may use TLS to reach the agent.
 		return !agentconn.IsRefusal([]byte(body))
 	case response.isFromProxy, strings.HasPrefix(response.Message, "<"):
 		return slices.Contains(notForwarded, status) || response.Message == noRoute
 	case status == http.StatusRequestTimeout:
-		// Some proxies return 408 when the agent is slow to respond.
+		// Some proxies return 408 when the agent is slow to respond, so the agent may have received
+		// the request.
 		return false
 	case status < http.StatusInternalServerError:
 		return true
@@ -124,8 +125,9 @@ func (r *request) forExternalClient(last result) (*http.Response, error) {
 	if !errors.As(last.err, &response) {
 		return res, nil
 	}
-	// If Classify would mistake the response for a refusal although the write may have taken
-	// effect, the body has to say that the outcome is unknown.
+	// The caller may pass this response to Classify, which sees only the status and the body. If
+	// they suggest that a write was rejected although it may have taken effect, add to the body
+	// that the outcome is unknown.
 	looksRefused := res.StatusCode < http.StatusInternalServerError || isRefusal(response) || response.note == messageIsCut
 	isDoubtful := r.isWrite && r.mayHaveActed && looksRefused
 	if response.isFromProxy || isDoubtful && res.StatusCode == http.StatusConflict {
@@ -195,8 +197,8 @@ func Classify(err error) error {
 	case strings.Contains(err.Error(), "cas conflict: expected ModifyIndex"):
 		return &classifiedError{err, []error{ErrConflict}}
 	case strings.Contains(err.Error(), "conflicting operation over lock"):
-		// The official client retries lock requests, so the conflict may be with its own earlier
-		// attempt.
+		// The official client retries lock requests by itself. An earlier try may have succeeded
+		// and caused this conflict, so the outcome is unknown.
 		return &classifiedError{err, []error{ErrConflict, ErrOutcomeUnknown}}
 	default:
 		return &classifiedError{err, []error{ErrOutcomeUnknown}}

@@ -38,9 +38,9 @@ func lacksRole(err error) bool {
 	return errors.Is(err, ErrServerOnly) || errors.Is(err, ErrClientOnly)
 }
 
-// pinToNextAddress moves a request that is about one particular agent on to the next address, if
-// the last agent was a server where a client is needed, or the reverse. It reports whether it did
-// so.
+// pinToNextAddress handles a pinned request that was rejected because its agent has the wrong role,
+// such as a server where a client agent is needed. It pins the request to the next address, and
+// reports whether it did so.
 func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
 	req := s.request
 	if !req.isAboutOneAgent || !lacksRole(last.err) {
@@ -61,8 +61,9 @@ func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	// Wait for the probe of the agent in use, which discovers the region's servers. The error can
-	// be ignored, because the next attempt reports a context that has ended.
+	// Wait until the agent in use has been probed, because that probe discovers the region's
+	// servers. If ctx ends during the wait, the next attempt reports that, so ignore the error
+	// here.
 	m.refreshAgentInUse()
 	_ = m.awaitProbe(ctx, req, m.inUse.Load())
 

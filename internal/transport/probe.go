@@ -71,9 +71,10 @@ func (a *attempt) fetch(conns *connections, out any) error {
 	defer closeBody(res)
 	a.log(res, err)
 	if err == nil && req.isNeverFromServer(res.Header, req.contentOf(res)) {
-		// Record that the agent is shutting down only if the routes table says which empty
-		// responses a server never sends for this path. For other paths the only evidence is a
-		// header, so only this probe fails.
+		// This response looks like that of an agent that is shutting down, so the probe fails.
+		// Record the shutdown, which affects other requests too, only if the route lists the empty
+		// responses that servers never send. For other routes the only evidence is a header, which
+		// is too weak.
 		if req.route.neverSends != 0 {
 			a.agent.noteStopping()
 		}

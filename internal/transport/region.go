@@ -73,11 +73,13 @@ func (g *region) verify(agent *agent, isInUse bool) error {
 	return nil
 }
 
-// isDefinedBy reports whether an agent's list of servers is trusted to define the region, so that
-// the agent needs no verification. Until the servers are known, only the first configured address
-// is trusted. After that, the agent in use is trusted. With WithDiscovery, the first configured
-// address also remains trusted, because it is the only way back to the cluster if all servers are
-// replaced between two requests. An address that discovery has found always needs verification.
+// isDefinedBy reports whether an agent is trusted to say which servers make up the region, and
+// therefore needs no verification.
+//
+// Until the servers are known, only the first configured address is trusted. After that, the agent
+// in use is trusted. With WithDiscovery, the first configured address stays trusted as well,
+// because it is the only way back to the cluster if all servers are replaced between two requests.
+// A discovered address always needs verification.
 func (g *region) isDefinedBy(agent *agent, isInUse bool) bool {
 	isFirst := agent == g.given[0]
 	switch {
@@ -90,9 +92,9 @@ func (g *region) isDefinedBy(agent *agent, isInUse bool) bool {
 }
 
 // namesKnownServer reports whether an agent lists one of the region's known servers among its
-// peers. A discovered agent must list a server other than itself, because a server of another
-// cluster that inherited the IP address would list itself too. Regions with one or two servers are
-// exempt, because a server there may well be the only one left.
+// peers. For a discovered agent, its own address does not count: if that IP address had been
+// reassigned to a server of another cluster, that server would list it too. The agent's own address
+// does count in a region with one or two servers, where it may be the only known server left.
 func (g *region) namesKnownServer(agent *agent) bool {
 	needsOther := agent.isDiscovered && len(g.servers) > 2
 	return slices.ContainsFunc(agent.status.servers, func(server string) bool {
@@ -103,10 +105,10 @@ func (g *region) namesKnownServer(agent *agent) bool {
 // verifyAtStart verifies an agent while the region's servers are still unknown, because the agent
 // at the first configured address is down or has not joined a cluster yet.
 //
-// The agent is rejected if another configured address reports an entirely different set of servers.
-// More evidence is needed if the options name a region, or if the first address may just be slow.
-// In those cases the agent must list the first address among its servers, or a majority of the
-// addresses must agree with it.
+// The agent is rejected if its list of servers has no server in common with the list that another
+// configured agent reports. If the options name a region, or the first address has not finished a
+// probe yet, the agent must also list the first address among its servers, or a majority of the
+// configured agents, itself included, must report overlapping lists.
 func (g *region) verifyAtStart(agent *agent) error {
 	first := g.given[0]
 	agreeing := 1

@@ -100,8 +100,8 @@ type request struct {
 	// hasLackedLeader is set if the last attempt failed because there was no leader.
 	hasLackedLeader bool
 
-	// acceptsNotFound makes the next attempt attribute a 404 to Nomad, even if it looks like a
-	// proxy's.
+	// acceptsNotFound is set after a probe has shown that the proxy can reach Nomad. If the next
+	// attempt gets a 404, it is then attributed to Nomad even if it looks like a proxy's.
 	acceptsNotFound bool
 }
 
@@ -146,9 +146,9 @@ func newRequest(config *Config, httpReq *http.Request, path string, opts *Option
 	return req
 }
 
-// setDeadline sets the time after which the request is no longer retried. Options.Wait, such as the
-// duration of a CPU profile, is not added, because a retry needs that much time after it has
-// started.
+// setDeadline sets the time after which the request is no longer retried. It does not add
+// Options.Wait, such as the duration of a CPU profile, so that a retry which starts just before the
+// deadline still has that much time to run.
 func (r *request) setDeadline() {
 	r.deadline = r.began.Add(r.timeout())
 	if deadline, ok := r.original.Context().Deadline(); ok && deadline.Before(r.deadline) {

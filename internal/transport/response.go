@@ -84,7 +84,8 @@ func CheckResponse(res *http.Response, allowHTML bool) error {
 	contentType := res.Header.Get("Content-Type")
 	switch {
 	case res.StatusCode >= 300:
-		// The status is an error, but readFailure has recognized the body as a health report.
+		// Accept the response. An error status gets this far only if readFailure has recognized the
+		// body as a health report.
 	case strings.HasPrefix(contentType, "text/html") && !allowHTML:
 		return fmt.Errorf("%w: status %d, content type %q: it is a web page, not a response of Nomad's API", ErrInvalidResponse, res.StatusCode, contentType)
 	case res.StatusCode < 200, res.StatusCode == http.StatusPartialContent:
@@ -138,7 +139,8 @@ func (r *request) readFailure(ctx context.Context, res *http.Response) error {
 		return Cause(ctx)
 	}
 	text := string(plainText(res.Header, body, SmallResponse))
-	// A 500 cannot be classified without its complete message. Other statuses can.
+	// The body could not be read to its end. That matters only for a 500, whose meaning depends
+	// entirely on its message.
 	if err != nil && res.StatusCode == http.StatusInternalServerError {
 		cut := r.classify(res, text)
 		cut.addNote(messageIsCut)

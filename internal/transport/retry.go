@@ -136,8 +136,8 @@ func (s *retrier) try(ctx context.Context, to *agent) result {
 		req.pinned = to
 	}
 	if last.took > 2*leaderWait && wasCutOff(last) {
-		// A proxy may cut off every request that is idle for this long, so make a blocking query
-		// return sooner.
+		// A proxy has probably closed the request for being idle too long. If it is a blocking
+		// query, ask for a shorter wait, so that the next attempt ends before the proxy's timeout.
 		req.shortenWait(last.took / 3)
 	}
 	return last
@@ -151,17 +151,19 @@ func (s *retrier) report(ctx context.Context, last result, began time.Time) {
 	}
 	switch {
 	case ctx.Err() != nil && isUnsent(last.err):
-		// The request may just have been queued behind others, which is not the agent's fault.
+		// Do not report a failure. The request was never sent, and may just have been waiting
+		// behind others for a connection, which is not the agent's fault.
 	case last.res != nil && isProxyNotFound(last.err) && !s.request.mayHaveWritten():
-		// shouldResend reports this 404 later, if it turns out to be a failure.
+		// It is not clear yet whether this 404 came from Nomad or from a proxy. shouldResend finds
+		// out, and reports it to the monitor if it came from a proxy.
 	default:
 		s.monitor.report(s.request, last)
 	}
 }
 
-// countsAsFailure reports whether an attempt's error is charged to the retry budget. That requires
-// that the attempt reached an agent and failed there. "Not found" and conflicts are regular
-// answers, and an attempt that the monitor canceled does not count either.
+// countsAsFailure reports whether an attempt's error is charged to the retry budget. Every error
+// is, except ErrNotFound and ErrConflict, which are normal answers, and the errors of attempts that
+// were never sent or that the monitor canceled.
 func countsAsFailure(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
 	return err != nil && !isUnsent(err) && !is(ErrNotFound) && !is(ErrConflict) && !wasAbandoned(err)
@@ -217,9 +219,10 @@ func (s *retrier) shouldResend(ctx context.Context, last result) bool {
 	return errors.Is(last.err, ErrPermissionDenied) && req.hasOutdatedToken(ctx, s.conns)
 }
 
-// hasRoute reports whether a proxy that has just responded with 404 forwards a probe to Nomad. It
-// waits at most routeWait, although an agent without a leader takes longer to answer. If that time
-// runs out, a call that fails fast gets no more retries.
+// hasRoute sends a probe to find out whether the proxy that has just responded with 404 can reach
+// Nomad. It waits for at most routeWait, which is less than an agent without a leader needs to
+// answer. If the probe times out and the call uses FailFast, hasRoute also gives up the call's
+// remaining retries.
 func (s *retrier) hasRoute(ctx context.Context, last result) bool {
 	req := s.request
 	ctx, cancel := context.WithTimeout(ctx, routeWait)
@@ -233,7 +236,8 @@ func (s *retrier) hasRoute(ctx context.Context, last result) bool {
 	if ctx.Err() != nil && req.failsFast {
 		s.retries = req.config.Retries
 	}
-	// The probe went to the agent in use, so it says nothing about the route to any other agent.
+	// The probe went to the agent in use, so its success counts only if the 404 came from that same
+	// address.
 	return err == nil && last.agent == s.monitor.inUse.Load()
 }
 
@@ -254,11 +258,12 @@ func (r *request) mayFailOver(err error) bool {
 	case errors.Is(err, ErrUnavailable), isUnsent(err), lacksRole(err):
 		return true
 	case r.route.isEvents:
-		// Agents give no reason when an event stream fails to start, so another agent is worth a
-		// try.
+		// Agents give no reason when an event stream fails to start. The cause may be specific to
+		// this agent, so try another one.
 		return true
 	}
-	// A server that has just started rejects valid tokens until it has replayed its log.
+	// A server that has just started rejects valid tokens until it has replayed its Raft log, so
+	// another agent may accept the token.
 	return errors.Is(err, ErrPermissionDenied) && r.token+r.callerToken != ""
 }
 
@@ -270,7 +275,8 @@ func (r *request) mayRetry(err error) bool {
 	case errors.Is(err, ErrPermissionDenied):
 		return r.config.Token.hasChanged(r.token)
 	}
-	// The certificate files may be in the middle of a rotation.
+	// A certificate error may be temporary if the certificates are read from files, because the
+	// files may be in the middle of being replaced.
 	return isCertificate(err) && r.config.HasCertFiles
 }
 

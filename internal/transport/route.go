@@ -67,8 +67,8 @@ type route struct {
 	class
 
 	// configuresAgent is set for requests that read or change a setting of the agent that receives
-	// them. role is the role that this agent must have. It is set only for /v1/agent/servers, whose
-	// error message does not name the role.
+	// them. role is the role, "client" or "server", that the agent must have. It is needed only for
+	// /v1/agent/servers, where an agent with the wrong role responds with just "Invalid method".
 	configuresAgent bool
 	role            string
 
@@ -100,8 +100,8 @@ type route struct {
 	// must never be replaced with a newer one.
 	isAboutToken bool
 
-	// unhealthy is the error status with which the endpoint sends a regular health report when
-	// something is unhealthy.
+	// unhealthy is the status code that a health endpoint uses to report that something is
+	// unhealthy. A health report with this status is returned as a result and not as an error.
 	unhealthy int
 
 	// omitsLeader is set if servers respond with "X-Nomad-KnownLeader: false" even when there is a

@@ -30,8 +30,9 @@ func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bo
 	index := res.Header.Get(indexHeader)
 	knowsLeader := res.Header.Get(knownLeaderHeader)
 	if knowsLeader == "false" && res.Header.Get(lastContactHeader) != "0" {
-		// A server without a leader answers only stale reads, so for any other request this
-		// response cannot have come from a server.
+		// The headers say that there is no leader. A server without a leader answers only stale
+		// reads, so for any other request the response must come from an agent that is shutting
+		// down.
 		return !req.isStale()
 	}
 	if knowsLeader == "true" || index != "" && index != "0" {
@@ -42,8 +43,9 @@ func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bo
 	case content == hasValues:
 		return false
 	case req.isNeverFromServer(res.Header, content):
-		// A server that has just lost its leader can answer a stale read in the same way, so that
-		// is no evidence of a shutdown.
+		// Reject the response, and remember that the agent is shutting down. A stale read does not
+		// prove a shutdown, because a server that has just lost its leader can answer it in the
+		// same way.
 		if !req.isStale() {
 			attempt.agent.noteStopping()
 		}
@@ -51,8 +53,9 @@ func (t *Transport) isFromStoppingAgent(attempt *attempt, res *http.Response) bo
 	case attempt.agent == nil || !req.mayBeFromStoppingAgent(res, content):
 		return false
 	}
-	// A lost write must not be reported as a success. So if the address has ever sent
-	// X-Nomad-KnownLeader, probe it even though it is not confirmed to be Nomad.
+	// Probes are normally sent only to an address that is confirmed to be Nomad. Here it is enough
+	// that the address has ever sent X-Nomad-KnownLeader, because without probes a write that the
+	// agent dropped could be reported as a success.
 	mayAsk := t.monitor.isNomadConfirmed(req.config) || attempt.agent.hasLeaderHeader.Load()
 	if !mayAsk {
 		return false
@@ -95,7 +98,8 @@ func (r *request) isNeverFromServer(header http.Header, content content) bool {
 	case header.Get(knownLeaderHeader) == "false":
 		return content != hasValues && !r.route.omitsLeader
 	}
-	// Require an index header, which real agents send for these writes even if the index is 0.
+	// For a write, the empty response counts only if it has an index header. Agents send that
+	// header even while they shut down, when the index may be 0.
 	return isListed && header.Get(indexHeader) != ""
 }
 
@@ -106,21 +110,21 @@ func (r *request) mayBeFromStoppingAgent(res *http.Response, content content) bo
 	case res.Header.Get(indexHeader) == "0":
 		return true
 	case r.isWrite:
-		// For some writes, the agent builds the response itself, regardless of what the server
-		// returned. Any empty success from an agent is therefore suspect if the write needs the
-		// leader.
+		// For some writes, the agent builds the response itself, so its headers do not show whether
+		// a server was involved. Any empty success from an agent may therefore hide a dropped
+		// write, if that write has to be forwarded to the leader.
 		return r.needsLeader() && res.StatusCode < http.StatusMultipleChoices && hasMark(res.Header)
 	}
 	return content == onlyZeros
 }
 
 // isAgentStopping probes the agent that responded to r, and reports whether it is a client agent
-// that is shutting down or has exited. An agent that is not shutting down now was not shutting down
-// when it responded either. Probes that are rejected, for example by a rate limit, or that lose
-// their connection do not count as evidence.
+// that is shutting down or has exited. A shutdown cannot be reversed, so if the probes succeed, the
+// agent's earlier response was genuine. A probe that is rejected, for example by a rate limit, or
+// that loses its connection is not taken as a sign of a shutdown.
 func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool {
-	// An agent that is shutting down still forwards a random half of its requests. The chance that
-	// it passes all of these probes is 1 in 65,536, even if it keeps running for that long.
+	// An agent that is shutting down still forwards about half of its requests, chosen at random,
+	// so one successful probe proves little. The chance that 16 probes all succeed is 1 in 65,536.
 	const probes = 16
 
 	ask := func(path string, out any) error {
@@ -145,9 +149,9 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 		case err == nil && len(regions) > 0:
 			passed++
 		case isResponse:
-			// An agent that is shutting down never answers this probe with an error response, so
-			// receiving one rules out a shutdown. The exception is a proxy's 502, which means that
-			// the agent has exited.
+			// An agent that is shutting down answers this probe with an empty success, never with
+			// an error. So an error response rules out a shutdown, unless it is a proxy's 502,
+			// which means that the agent has exited.
 			return response.StatusCode == http.StatusBadGateway
 		case agentconn.IsLost(err):
 			// An exiting agent closes its connections one by one. Try again, because a new
@@ -225,7 +229,8 @@ func (r *request) contentOf(res *http.Response) content {
 // values, which is how agents encode an unpopulated struct.
 func hasOnlyZeros(document jsontext.Value) bool {
 	_, firstText, hasText := bytes.Cut(document, []byte(`":"`))
-	// Most documents can be ruled out by their first string value, without running the decoder.
+	// As a shortcut, skip the decoder if the first string value cannot be a zero value. Those are
+	// empty or start with "0", like "0s" and the zero time.
 	startsWithValue := hasText && len(firstText) > 0 && firstText[0] != '"' && firstText[0] != '0'
 	if document.Kind() != '{' || startsWithValue {
 		return false

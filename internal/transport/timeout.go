@@ -17,8 +17,8 @@ type Watchdog struct {
 	// limit is the timer that SetLimit starts. It is nil until then.
 	limit *time.Timer
 
-	// silence detects a read that has been blocked for stall. It is nil if the stream is allowed to
-	// stay silent indefinitely.
+	// silence is the timer that fires when a read has been blocked for too long, and stall is the
+	// limit for that. silence is nil if the stream may stay silent indefinitely.
 	silence *time.Timer
 	stall   time.Duration
 

@@ -119,8 +119,8 @@ func (r *request) hasOutdatedToken(ctx context.Context, conns *connections) bool
 		return false
 	}
 	isValid := func(secret string) bool {
-		// Check the expiration time, because before Nomad 1.10.1 this endpoint also succeeds for an
-		// expired token.
+		// A successful lookup is not enough, because before Nomad 1.10.1 it also succeeds for an
+		// expired token. So check the token's expiration time too.
 		var self struct{ ExpirationTime time.Time }
 		err := r.newTokenProbe(selfTokenPath, secret).fetch(ctx, conns, &self)
 		return err == nil && !hasExpired(self.ExpirationTime)

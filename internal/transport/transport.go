@@ -94,9 +94,10 @@ func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
 	return req.forExternalClient(last)
 }
 
-// errAskServer is returned for a direct request to a node that would need the Client's credentials,
-// which are sent only to the Client's own agents. Nomad's official client treats it like any
-// network error, and repeats the request through its agent.
+// errAskServer is returned when an external client sends a request directly to a node, and the
+// request would need the Client's credentials. The Client sends those only to its own agents.
+// Nomad's official client treats this error like a network error, and repeats the request through
+// its agent.
 var errAskServer = errors.New("nomad: the Client's token, password and headers are not sent to other hosts: ask the Client's agent")
 
 // sendElsewhere sends a request to a host that is not one of the Client's agents, such as the node

@@ -75,12 +75,14 @@ func (s *retrier) pause() (time.Duration, bool) {
 		}
 		pause = max(pause, response.retryAfter)
 		if req.hasMissedNode(response) {
-			// No probe can show when the node has reconnected, so use the longest backoff.
+			// The node needs time to reconnect to a server, and no probe can show when it has. So
+			// leave at least maxBackoff between the starts of two attempts.
 			pause = max(pause, maxBackoff-failed.took)
 		}
 	}
 	if req.needsPause() {
-		// After leaderWait, the server can no longer be holding the previous attempt.
+		// A server without a leader holds a request for up to leaderWait. Wait that long, so that
+		// the retry cannot run at the same time as the previous attempt.
 		pause = max(pause, leaderWait)
 	}
 	return pause, true
@@ -116,8 +118,8 @@ func (r *request) isHeldBack() bool { return r.repeat != always && r.needsLeader
 func outageWait(retry int) time.Duration { return time.Second << min(retry, 3) }
 
 // awaitEndOfOutage waits for an outage to end, and reports whether the request should be sent
-// again. If the outage outlasts the request's retries, the request gets one last attempt, unless it
-// is a write whose outcome could become unknown.
+// again. If the request runs out of retries while the outage continues, it is still sent one last
+// time, unless it is a write that needs the leader and is not idempotent.
 func (s *retrier) awaitEndOfOutage(ctx context.Context) bool {
 	if !s.waitsForCluster() || !errors.Is(s.outcome.err, ErrUnavailable) {
 		return true
@@ -139,9 +141,9 @@ func (s *retrier) waitOut(ctx context.Context) error {
 	}
 }
 
-// holdBack delays the first attempt of a write during an outage, for at most as long as all of its
-// retries would wait. If the request still has time after that, the write is sent anyway, because
-// it may be the one that repairs the cluster.
+// holdBack delays the first attempt of a write during an outage. It waits at most as long as all of
+// the request's retries together would. If the outage outlasts that wait and the deadline has not
+// passed, the write is sent anyway, because it may be the write that repairs the cluster.
 func (s *retrier) holdBack(ctx context.Context) error {
 	req := s.request
 	if !req.isHeldBack() || !s.waitsForCluster() || !s.monitor.suspectsOutage(req) {
@@ -151,7 +153,8 @@ func (s *retrier) holdBack(ctx context.Context) error {
 	defer cancel()
 	s.retries++
 	if outage := s.waitOut(waiting); outage == nil {
-		// The last wait leads to the first attempt, so it does not count as a retry.
+		// The outage is over. Give back one retry, because the attempt that follows is the
+		// request's first.
 		s.retries--
 	} else if waiting.Err() != nil || s.interruption(ctx) != nil {
 		return cmp.Or(s.interruption(ctx), notSent(outage))

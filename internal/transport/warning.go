@@ -17,8 +17,8 @@ type warnings struct {
 }
 
 // warnOfUnknownAddress logs a warning if an API request goes to an address that the Client was not
-// configured with. It makes exceptions for requests to nodes, which the official client contacts
-// directly for files and logs, and for health checks of other agents.
+// configured with. It does not warn about requests that are meant to go to other hosts: health
+// checks, and the requests for files and logs that the official client sends directly to nodes.
 func (w *warnings) warnOfUnknownAddress(req *request) {
 	isDeliberate := strings.HasPrefix(req.path, nodePrefix) || req.path == healthPath
 	if !strings.HasPrefix(req.path, "/v1/") || isDeliberate || !isFirstWarning(&w.unknownAddress, req.config) {
