@@ -260,3 +260,19 @@ func TestServerThatKeepsCrashing(t *testing.T) {
 		})
 	}
 }
+
+// TestCrashIsNotHiddenByDiscovery has a Client that would fail over from the server that crashes.
+func TestCrashIsNotHiddenByDiscovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		require.True(t, cluster.Agent("server-2").TakeLead())
+		client := newHosts(cluster, 4646).client(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0))
+		strict := []survey.Option{survey.WithAllServersChecked(), survey.WithMinHealthyTime(30 * time.Second)}
+		agent := cluster.Agent("server-1")
+		time.AfterFunc(20*time.Second, agent.Stop)
+		time.AfterFunc(20*time.Second+300*time.Millisecond, agent.Start)
+		_, took, err := waitFor(t, 2*time.Minute, client, strict...)
+		require.NoError(t, err)
+		assert.Greater(t, took, 50*time.Second, "the time starts again after the crash")
+	})
+}
