@@ -126,6 +126,15 @@ func requestProfile(ctx context.Context, opts profileOptions, conn *connection, 
 	}
 	var started time.Time
 	profile, err := warmUp(ctx, conn, out, func() (io.ReadCloser, error) {
+		// Before a retry, the name is resolved again, because the server may have refused that too.
+		if !started.IsZero() {
+			current, err := profileRoute(ctx, opts, conn)
+			if err != nil {
+				return nil, err
+			}
+			agent = current
+			request.Target = current.target
+		}
 		started = time.Now()
 		return agent.client.Agent.Profile(ctx, request)
 	})

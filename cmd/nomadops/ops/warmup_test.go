@@ -97,3 +97,14 @@ func TestBaselineIsReadOnce(t *testing.T) {
 		assert.Zero(t, got.code, got.log)
 	})
 }
+
+// TestProfileResolvesNameAfterWarmUp names a node in a way that Nomad cannot resolve by itself.
+func TestProfileResolvesNameAfterWarmUp(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.ACLs()).Agent("server-1")
+		agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.For(time.Second))
+		got := run(t, agent, "profile", "-type", "heap", "-node-id", "client-1", "-token", nomadtest.ManagementToken)
+		assert.Zero(t, got.code, got.log)
+	})
+}
