@@ -24,14 +24,14 @@ type hosts struct {
 	cluster *nomadtest.Cluster
 
 	// routes chooses the agent for each request to a host:port. Other addresses refuse connections.
-	routes map[string]func() *nomadtest.Agent
+	routes map[string]func(*http.Request) *nomadtest.Agent
 }
 
 // newHosts returns hosts whose agents serve HTTP at the given port.
 func newHosts(cluster *nomadtest.Cluster, port int) *hosts {
-	h := &hosts{cluster: cluster, routes: map[string]func() *nomadtest.Agent{}}
+	h := &hosts{cluster: cluster, routes: map[string]func(*http.Request) *nomadtest.Agent{}}
 	for i, agent := range cluster.Agents() {
-		h.routes[fmt.Sprintf("192.0.2.%d:%d", i+1, port)] = func() *nomadtest.Agent { return agent }
+		h.routes[fmt.Sprintf("192.0.2.%d:%d", i+1, port)] = func(*http.Request) *nomadtest.Agent { return agent }
 	}
 	return h
 }
@@ -51,7 +51,7 @@ func (h *hosts) wrap(next http.RoundTripper) http.RoundTripper {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 		}
 		req = req.Clone(req.Context())
-		req.URL.Host = strings.TrimPrefix(route().URL(), "http://")
+		req.URL.Host = strings.TrimPrefix(route(req).URL(), "http://")
 		res, err := next.RoundTrip(req)
 		if err != nil {
 			return nil, err

@@ -98,8 +98,8 @@ type notCheckedError struct{}
 func (notCheckedError) Is(target error) bool { return target == ErrNotChecked }
 
 func (notCheckedError) Error() string {
-	return "if an address is wrong, list all servers in NOMAD_ADDR or nomad.WithAddresses, or use survey.WithPort; " +
-		"to rely on the leader's report instead, leave out survey.WithAllServersChecked"
+	return "if an address is wrong, list all servers in NOMAD_ADDR or nomad.WithAddresses, without a load balancer, " +
+		"or use survey.WithPort; to rely on the leader's report instead, leave out survey.WithAllServersChecked"
 }
 
 // requireAllChecked returns an error that names each server which was not checked at its own address,

@@ -162,6 +162,9 @@ func WithOnWait(onWait func(reason error)) Option {
 // restart. By default such a server counts on its leader's report alone, which does not show a wrong
 // gossip key or a bad certificate, so a restart can break one server after the other.
 //
+// If the Client has several addresses, none of them should be a load balancer's, because each can be
+// taken for the own address of the server that responds there.
+//
 // Only WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
 func WithAllServersChecked() Option {
 	return Option{func(s *settings) error {

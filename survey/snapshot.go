@@ -139,14 +139,19 @@ func (snap snapshot) pool() []nomad.Member {
 // givenServers finds out which servers the given agents are, and returns their observations by
 // server name.
 //
-// An agent that responds identifies itself. Agents that do not respond are matched by IP address to
-// the remaining servers, but only if their numbers agree. If the numbers differ, the match is tried
-// again without the servers that are alive.
+// An agent that responds identifies itself. If a server responds at several addresses, one with its
+// gossip IP address is preferred, because the others may be load balancers.
+//
+// Agents that do not respond are matched by IP address to the remaining servers, but only if their
+// numbers agree. If the numbers differ, the match is tried again without the servers that are alive.
 func (snap snapshot) givenServers(pool []nomad.Member) map[string]observation {
 	servers := map[string]observation{}
 	unmatchedByIP := map[string][]nomad.Member{}
 	for _, m := range pool {
-		i := slices.IndexFunc(snap.given, func(obs observation) bool { return obs.gossipsAt(m) })
+		i := slices.IndexFunc(snap.given, func(obs observation) bool { return obs.isAtOwnAddress(m) })
+		if i < 0 {
+			i = slices.IndexFunc(snap.given, func(obs observation) bool { return obs.gossipsAt(m) })
+		}
 		if i >= 0 {
 			servers[m.Name] = snap.given[i]
 		} else {

@@ -276,3 +276,24 @@ func TestCrashIsNotHiddenByDiscovery(t *testing.T) {
 		assert.Greater(t, took, 50*time.Second, "the time starts again after the crash")
 	})
 }
+
+// TestWaitWithLoadBalancerBeforeServers has servers whose port cannot be guessed, so their addresses
+// were added to that of a load balancer. It sends the health checks of server-3 to another server.
+func TestWaitWithLoadBalancerBeforeServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		network := newHosts(cluster, 5656)
+		network.routes["lb"] = func(r *http.Request) *nomadtest.Agent {
+			if r.URL.Path == "/v1/agent/health" {
+				return cluster.Agent("server-1")
+			}
+			return cluster.Agent("server-3")
+		}
+		client := network.client(t, nomad.WithAddresses("http://lb", "192.0.2.1:5656", "192.0.2.2:5656", "192.0.2.3:5656"))
+		_, _, err := waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		require.NoError(t, err)
+		cluster.Agent("server-3").Inject(unhealthy, nomadtest.On("health"))
+		_, _, err = waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		assert.ErrorContains(t, err, "server-3.global reports itself unhealthy")
+	})
+}

@@ -90,7 +90,8 @@ func adviceFor(err error) string {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return reason + "; set -ca-cert or NOMAD_CACERT"
 	case errors.Is(err, survey.ErrNotChecked):
-		return "if an address is wrong, " + addressAdvice + "; to rely on the leader's report instead, leave out -all-checked"
+		return "if an address is wrong, list all servers in -address, without a load balancer, or set their " +
+			"HTTP port with -port; to rely on the leader's report instead, leave out -all-checked"
 	case errors.Is(err, nomad.ErrStreamEnded):
 		return "the agent stopped, or the connection was lost"
 	case errors.Is(err, nomad.ErrResponseTooLarge):
