@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -95,7 +94,6 @@ func (s *settings) startHeartbeat(ctx context.Context, cluster *Cluster) *heartb
 	for _, m := range cluster.Report.Members {
 		obs := cluster.snapshot.direct[m.Name]
 		if obs.isFrom(m) && obs.proxyErr == nil && obs.knowsLeader == Yes {
-			obs.client = withoutFailover(obs.client)
 			servers = append(servers, obs)
 		}
 	}
@@ -112,16 +110,6 @@ func (s *settings) startHeartbeat(ctx context.Context, cluster *Cluster) *heartb
 		}
 	})
 	return h
-}
-
-// withoutFailover returns a client for only the agent that client is using. A client with
-// nomad.WithDiscovery would otherwise move to another server, and so hide the crash of this one.
-func withoutFailover(client *nomad.Client) *nomad.Client {
-	single, err := client.With(nomad.WithAddress(client.CurrentAddress()))
-	if err != nil {
-		return client // This cannot happen, because a Client accepts every address that it returns.
-	}
-	return single
 }
 
 // failure returns what has ended the heartbeat, or nil if it is still running.

@@ -229,6 +229,9 @@ func (insp *inspection) probeServer(ctx context.Context, server target) observat
 	}
 
 	obs := server.given
+	if insp.avoidsProxies {
+		obs.client = withoutFailover(obs.client)
+	}
 	if insp.waitsForHealth {
 		obs = insp.reprobeGiven(ctx, obs)
 	}
@@ -242,6 +245,16 @@ func (insp *inspection) probeServer(ctx context.Context, server target) observat
 		obs.certificate = rejected
 	}
 	return obs
+}
+
+// withoutFailover returns a client for only the agent that client is using. A client with
+// nomad.WithDiscovery would otherwise move to another server, and so hide a failure of this one.
+func withoutFailover(client *nomad.Client) *nomad.Client {
+	single, err := client.With(nomad.WithAddress(client.CurrentAddress()))
+	if err != nil {
+		return client // This cannot happen, because a Client accepts every address that it returns.
+	}
+	return single
 }
 
 // firstRejectedToExpire returns the certificate that expires first among those that were rejected at

@@ -297,3 +297,14 @@ func TestWaitWithLoadBalancerBeforeServers(t *testing.T) {
 		assert.ErrorContains(t, err, "server-3.global reports itself unhealthy")
 	})
 }
+
+// TestFailedHealthCheckIsNotHiddenByDiscovery has a Client that would repeat it at another server.
+func TestFailedHealthCheckIsNotHiddenByDiscovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := newHosts(cluster, 4646).client(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0))
+		cluster.Agent("server-1").Inject(nomadtest.Reset(), nomadtest.On("health"))
+		_, _, err := waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		assert.ErrorContains(t, err, "server-1.global did not report its health")
+	})
+}
