@@ -260,3 +260,51 @@ func TestServerThatKeepsCrashing(t *testing.T) {
 		})
 	}
 }
+
+// TestCrashIsNotHiddenByDiscovery has a Client that would fail over from the server that crashes.
+func TestCrashIsNotHiddenByDiscovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		require.True(t, cluster.Agent("server-2").TakeLead())
+		client := newHosts(cluster, 4646).client(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0))
+		strict := []survey.Option{survey.WithAllServersChecked(), survey.WithMinHealthyTime(30 * time.Second)}
+		agent := cluster.Agent("server-1")
+		time.AfterFunc(20*time.Second, agent.Stop)
+		time.AfterFunc(20*time.Second+300*time.Millisecond, agent.Start)
+		_, took, err := waitFor(t, 2*time.Minute, client, strict...)
+		require.NoError(t, err)
+		assert.Greater(t, took, 50*time.Second, "the time starts again after the crash")
+	})
+}
+
+// TestWaitWithLoadBalancerBeforeServers has servers whose port cannot be guessed, so their addresses
+// were added to that of a load balancer. It sends the health checks of server-3 to another server.
+func TestWaitWithLoadBalancerBeforeServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		network := newHosts(cluster, 5656)
+		network.routes["lb"] = func(r *http.Request) *nomadtest.Agent {
+			if r.URL.Path == "/v1/agent/health" {
+				return cluster.Agent("server-1")
+			}
+			return cluster.Agent("server-3")
+		}
+		client := network.client(t, nomad.WithAddresses("http://lb", "192.0.2.1:5656", "192.0.2.2:5656", "192.0.2.3:5656"))
+		_, _, err := waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		require.NoError(t, err)
+		cluster.Agent("server-3").Inject(unhealthy, nomadtest.On("health"))
+		_, _, err = waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		assert.ErrorContains(t, err, "server-3.global reports itself unhealthy")
+	})
+}
+
+// TestFailedHealthCheckIsNotHiddenByDiscovery has a Client that would repeat it at another server.
+func TestFailedHealthCheckIsNotHiddenByDiscovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := newHosts(cluster, 4646).client(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0))
+		cluster.Agent("server-1").Inject(nomadtest.Reset(), nomadtest.On("health"))
+		_, _, err := waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		assert.ErrorContains(t, err, "server-1.global did not report its health")
+	})
+}
