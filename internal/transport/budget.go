@@ -115,12 +115,18 @@ func (b *budgets) spend(key budgetKey) {
 	}
 }
 
-// canAffordFailover reports whether the retry budget allows an attempt at another agent. If other
-// calls have reserved the rest of the budget, it normally waits for them. It returns false at once
-// if err is temporary and the request may wait for the cluster, because that request can still be
-// retried after a backoff.
+// isFreeToRepeat reports whether the attempt after err needs no budget. That is so if the previous
+// attempt did not get the chance to fail at an agent, because it was never sent or because the
+// monitor canceled it.
+func isFreeToRepeat(err error) bool { return isUnsent(err) || wasAbandoned(err) }
+
+// canAffordFailover reports whether the retry budget allows an attempt at another agent after err.
+//
+// If other calls have reserved the rest of the budget, it normally waits for them. It returns false
+// instead if err is temporary and the request may wait out an outage, because such a request can
+// still be retried after a backoff.
 func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
-	if isUnsent(err) || wasAbandoned(err) {
+	if isFreeToRepeat(err) {
 		return true
 	}
 	if !errors.Is(err, ErrUnavailable) || !s.waitsForCluster() {
@@ -140,7 +146,7 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 // ended since the request began, the request gets one retry regardless of the budget, which the
 // failures at the start of the outage may have used up.
 func (s *retrier) canAffordRetry(ctx context.Context) bool {
-	if wasAbandoned(s.outcome.err) {
+	if isFreeToRepeat(s.outcome.err) {
 		return true
 	}
 	if !s.hadFreeRetry && s.monitor.hasRecovered(s.request) {

@@ -39,8 +39,8 @@ type Config struct {
 
 	Timeout time.Duration
 
-	// StreamTimeout limits how long a stream may take to start. It is separate from Timeout, which
-	// can come from the Timeout of the program's http.Client.
+	// StreamTimeout limits how long a stream may take to start. WithTimeout sets both it and
+	// Timeout, but only Timeout defaults to the timeout of the program's http.Client.
 	StreamTimeout time.Duration
 
 	Retries      int

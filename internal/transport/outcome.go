@@ -22,8 +22,8 @@ func isUnsent(err error) bool {
 // never will. This single decision determines both whether a write may be sent again and whether
 // its error matches ErrOutcomeUnknown.
 //
-// It deliberately does not unwrap err. A wrapped error may be the cause of a canceled context,
-// which is often the error of a different request.
+// It deliberately does not unwrap err. If the context was canceled, err may wrap its context.Cause.
+// That is often the error of a different request, and proves nothing about this one.
 func (r *request) hasNotActed(err error) bool {
 	switch err := err.(type) {
 	case failure:

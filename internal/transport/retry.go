@@ -170,7 +170,7 @@ func (s *retrier) report(ctx context.Context, last result, began time.Time) {
 // were never sent or that the monitor canceled.
 func countsAsFailure(err error) bool {
 	is := func(target error) bool { return errors.Is(err, target) }
-	return err != nil && !isUnsent(err) && !is(ErrNotFound) && !is(ErrConflict) && !wasAbandoned(err)
+	return err != nil && !isFreeToRepeat(err) && !is(ErrNotFound) && !is(ErrConflict)
 }
 
 // wasAbandoned reports whether the monitor canceled an attempt because the agent in use or the
@@ -192,8 +192,9 @@ func (s *retrier) setOutcome(last result) {
 	s.outcome = last
 }
 
-// finish returns the final result of the request. It adds the previous round's error if the context
-// has ended, and a hint if a request about one agent could not fail over.
+// finish returns the final result of the request. If the context ended without a response, it
+// appends the previous round's error to the result's error. If the request concerns one particular
+// agent and that agent is unavailable, it adds a hint that explains why there was no failover.
 func (s *retrier) finish(ctx context.Context) result {
 	s.request.agent = s.outcome.agent
 	if s.outcome.res == nil && ctx.Err() != nil && s.previousErr != nil {

@@ -67,10 +67,12 @@ type route struct {
 	class
 
 	// configuresAgent is set for requests that read or change a setting of the agent that receives
-	// them. role is the role, "client" or "server", that the agent must have. It is needed only for
-	// /v1/agent/servers, where an agent with the wrong role responds with just "Invalid method".
+	// them.
 	configuresAgent bool
-	role            string
+
+	// role is the kind of agent, "client" or "server", that the endpoint requires. Only
+	// /v1/agent/servers sets it, because there a server responds with just "Invalid method".
+	role string
 
 	// isLocal is set if the request can be served without a leader.
 	isLocal bool

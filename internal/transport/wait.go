@@ -103,9 +103,10 @@ func hasWaited(err error) bool {
 	return errors.Is(err, ErrNoLeader) || errors.Is(err, agentconn.ErrFull) || errors.Is(err, agentconn.ErrNoResponse)
 }
 
-// waitsForCluster reports whether the request waits for the end of an outage instead of failing. A
-// request that is restricted to one particular agent does so only with WithWaitForReady, with which
-// a program waits for its agent to start.
+// waitsForCluster reports whether the request waits for an outage to end instead of failing. A
+// request that may go to only one agent normally does not wait. The exception is a request about
+// the agent itself when WithWaitForReady is set, because programs use that option to wait for their
+// agent to start.
 func (s *retrier) waitsForCluster() bool {
 	req := s.request
 	return (req.pinned == nil || req.isAboutOneAgent && req.config.WaitForReady) && s.monitor.mayWait(req)

@@ -548,7 +548,8 @@ func independentCopies(w *world) string {
 		return n
 	}
 	sharesMore := w.setup == rateLimit || w.isSequential() // A limit or a queue couples the calls.
-	if w.revocation == never || w.oneCall || sharesMore || failed(w) <= 8 {
+	usesSecondToken := slices.ContainsFunc(w.calls, func(c call) bool { return c.token == 1 })
+	if w.revocation == never || !usesSecondToken || w.oneCall || sharesMore || failed(w) <= 8 {
 		return ""
 	}
 	s := draw(w.seed)
