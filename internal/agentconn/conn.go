@@ -142,7 +142,9 @@ func (c *conn) awaitRefusal(ctx context.Context, setupTime time.Duration) error 
 	first := make([]byte, 256)
 	switch n, err := c.Conn.Read(first); {
 	case ctx.Err() != nil:
-		return ctx.Err()
+		// After a slow setup, this wait can reach dialTimeout. That is a failed dial, which can be
+		// retried, and not the end of the caller's context.
+		return &net.OpError{Op: "dial", Net: "tcp", Addr: c.RemoteAddr(), Err: ctx.Err()}
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
 	default:

@@ -255,9 +255,9 @@ func (m *monitor) watch(attempt *attempt) {
 		return
 	}
 	attempt.monitor = m
-	attempt.ticket.HasAlternative = m.hasAlternatives || req.isProbe
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	attempt.ticket.HasAlternative = len(m.region.agents) > 1 || req.isProbe
 	m.attempts[attempt] = struct{}{}
 	m.addDemand(req, 1)
 	m.tickIn(shortTick)
@@ -313,14 +313,17 @@ func (m *monitor) review(attempt *attempt, now time.Time) {
 
 // report tells the monitor the result of an attempt. It locks m.mu.
 func (m *monitor) report(req *request, last result) {
-	if req.pinned != nil && (last.err != nil || !req.isAboutOneAgent) {
-		// This request is restricted to one particular agent, which need not be the agent in use,
-		// so its result must not influence failover. The success of a request about one agent is
-		// recorded, though, so that the next such request need not wait for a probe.
-		return
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if req.pinned != nil {
+		// This request is restricted to one particular agent, which need not be the agent in use,
+		// so its result must not influence failover. A success at a discovered server is recorded
+		// only so that the next such request need not wait for that server to be verified again.
+		if last.err == nil && last.agent.isDiscovered {
+			last.agent.servedAt = time.Now()
+		}
+		return
+	}
 	switch {
 	case errors.Is(last.err, ErrUnavailable):
 		last.agent.noteFailure(last.err)

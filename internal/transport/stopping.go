@@ -191,12 +191,12 @@ const maxEmpty = 2 << 10
 // contentOf classifies an empty response: no body, null, an empty list, and so on. It returns
 // hasValues for any other response.
 func (r *request) contentOf(res *http.Response) content {
+	if res.StatusCode == http.StatusNotFound {
+		return notFound
+	}
 	body, isBuffered := res.Body.(*bufferedBody)
 	if !isBuffered || body.buffer.Len() > maxEmpty || r.method() == http.MethodHead {
 		return hasValues
-	}
-	if res.StatusCode == http.StatusNotFound {
-		return notFound
 	}
 	if res.StatusCode >= http.StatusMultipleChoices && res.StatusCode != r.route.unhealthy {
 		return hasValues

@@ -31,6 +31,8 @@ func (w *world) knownLimit(promise string, c *call) string {
 		return "a client agent waits for a server that hangs"
 	case promise == "succeeds if it can" && c.hasTimedOut() && w.hasMissedOldLeader(c):
 		return "a Client with one address has not seen the old leader's name"
+	case promise == "streams last" && c.hasBroken && w.hasTimeoutInBlackout():
+		return "an agent at which a call has timed out gets no head start"
 	case promise == "succeeds if it can" && c.kind == revocation && w.hasAny(c.began, c.ended, regionDown):
 		return "a write does not wait for the authoritative region"
 	case promise == "succeeds if it can" && c.hasOnlyMetDeadBackends() && w.hasSoundLeader(c.ended):
@@ -70,6 +72,13 @@ func (w *world) hasMissedOldLeader(c *call) bool {
 		return isOwnProbe && !r.failed && replaced-20*second < r.ended && r.ended < replaced
 	})
 	return replaced <= first.ended && w.has(old, replaced, freeze, unplug, partition) && !hasAsked
+}
+
+// hasTimeoutInBlackout reports whether a call has timed out while the program's network was down.
+func (w *world) hasTimeoutInBlackout() bool {
+	return slices.ContainsFunc(w.calls, func(c call) bool {
+		return c.hasTimedOut() && w.hasAny(c.ended-2*tick, c.ended, blackout)
+	})
 }
 
 // hidesAttempts reports whether the official client has repeated the call by itself, and has returned
