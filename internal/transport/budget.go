@@ -52,8 +52,9 @@ func budgetOf(req *request) budgetKey {
 	return budgetKey{req.config.Addresses[0].Host, req.targetRegion(), resource, token, req.wasDenied}
 }
 
-// isMostlyUnspent reports whether more than half of the request's budget is left. In that case, the
-// retries in progress are more likely to be slow than to be failing.
+// isMostlyUnspent reports whether more than half of the request's retry budget is left. Only failed
+// retries spend the budget, so few have failed recently, and the retries that have reserved the
+// rest are probably just slow.
 func (b *budgets) isMostlyUnspent(req *request) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

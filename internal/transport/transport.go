@@ -71,8 +71,9 @@ func (t *Transport) With(config *Config) *Transport {
 // RoundTrip sends a request, with retries and failover where they are safe. A response with an
 // error status is generally returned as a response, and not as an error.
 func (t *Transport) RoundTrip(httpReq *http.Request) (*http.Response, error) {
-	// The program's wrappers also receive this context, and may use it for requests of their own. A
-	// Call therefore applies only to the first request that carries it.
+	// Package nomad passes a Call in the request's context. A WithTransport wrapper may reuse that
+	// context for requests of its own, so the Call applies only to the first request that carries
+	// it. call.transport is nil until that request is sent.
 	if call, ok := httpReq.Context().Value(callKey{}).(*Call); ok && call.transport == nil {
 		return t.roundTripCall(httpReq, call)
 	}

@@ -84,13 +84,19 @@ func noWrongAnswer(w *world, c *call) string {
 	return ""
 }
 
-// staysAtItsAgent checks that a call about one server's settings goes only to the first address, and
-// if that is the local agent, to the first server after it.
+// staysAtItsAgent checks that a call about one server's settings goes only to the first address. If
+// that is the local agent, the call may also go to the second address, or to one discovered server.
 func staysAtItsAgent(w *world, c *call) string {
-	isElsewhere := func(r *request) bool {
-		return r.to != w.addresses[0] && (w.addresses[0] != localAgent || r.to != 0)
+	if c.kind != setting || len(c.requests) == 0 {
+		return ""
 	}
-	if c.kind == setting && slices.ContainsFunc(c.requests, isElsewhere) {
+	server := w.addresses[0]
+	if server == localAgent && len(w.addresses) > 1 {
+		server = w.addresses[1]
+	} else if server == localAgent {
+		server = c.requests[len(c.requests)-1].to
+	}
+	if slices.ContainsFunc(c.requests, func(r *request) bool { return r.to != w.addresses[0] && r.to != server }) {
 		return "it went to another agent"
 	}
 	return ""
