@@ -33,6 +33,8 @@ func (w *world) knownLimit(promise string, c *call) string {
 		return "a Client with one address has not seen the old leader's name"
 	case promise == "streams last" && c.hasBroken && w.hasTimeoutInBlackout():
 		return "an agent at which a call has timed out gets no head start"
+	case promise == "succeeds if it can" && w.hasFailover() && w.lacksLeader(c) && c.wasAlwaysTurnedAway():
+		return "a full agent hides an election from the probes"
 	case promise == "succeeds if it can" && c.kind == revocation && w.hasAny(c.began, c.ended, regionDown):
 		return "a write does not wait for the authoritative region"
 	case promise == "succeeds if it can" && c.hasOnlyMetDeadBackends() && w.hasSoundLeader(c.ended):
@@ -79,6 +81,13 @@ func (w *world) hasTimeoutInBlackout() bool {
 	return slices.ContainsFunc(w.calls, func(c call) bool {
 		return c.hasTimedOut() && w.hasAny(c.ended-2*tick, c.ended, blackout)
 	})
+}
+
+// wasAlwaysTurnedAway reports whether a call has used up its retries at a full agent, without ever
+// getting a connection.
+func (c *call) wasAlwaysTurnedAway() bool {
+	hasArrived := slices.ContainsFunc(c.requests, func(r *request) bool { return r.arrivals > 0 })
+	return errors.Is(c.err, nomad.ErrTooManyRequests) && !hasArrived && len(c.requests) >= nomad.DefaultRetries && !c.hasTimedOut()
 }
 
 // hidesAttempts reports whether the official client has repeated the call by itself, and has returned
