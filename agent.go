@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/transport"
 )
 
 // Agent provides the methods for the endpoints under /v1/agent.
@@ -65,6 +66,9 @@ var updateServersEndpoint = &endpoint{name: "UpdateServers", method: http.Method
 // Each address has the form host:port. The port is optional and defaults to 4647. The agent drops
 // addresses that it cannot reach. If none is left, the error is ErrInvalidArgument.
 //
+// The agent's first attempt to reach a server that was just restarted often fails. If no address is
+// left because of that, the call is repeated once, unless the Client has WithRetries(0).
+//
 // The call goes to the first client agent among the Client's addresses, and does not fail over. It
 // also reaches an agent that has lost all its servers. With ACLs, such an agent accepts only a
 // token that it has seen before, because it cannot ask a server about a new one.
@@ -77,8 +81,23 @@ func (a *Agent) UpdateServers(ctx context.Context, addresses ...string) error {
 	if err != nil {
 		return err
 	}
+	// Both requests share one timeout.
+	ctx, cancel := transport.WithTimeout(ctx, a.client.settings.config.Timeout)
+	defer cancel()
 	_, err = a.client.do(ctx, a.client.newRequest(updateServersEndpoint, query), nil)
+	if hasUsedDeadConnection(err) && a.client.settings.config.Retries > 0 {
+		_, err = a.client.do(ctx, a.client.newRequest(updateServersEndpoint, query), nil)
+	}
 	return err
+}
+
+// hasUsedDeadConnection reports whether a client agent has refused a server because it pinged that
+// server over a connection from before the server's restart. The agent then drops the connection,
+// so the same request can succeed. It returns false if an earlier attempt may have taken effect,
+// because the error of a new request would no longer say so.
+func hasUsedDeadConnection(err error) bool {
+	isRefusal := errors.Is(err, ErrInvalidArgument) && !errors.Is(err, ErrOutcomeUnknown)
+	return isRefusal && strings.Contains(err.Error(), "failed ping: rpc error: stream closed")
 }
 
 // JoinResult is the result of [Agent.Join].
@@ -289,6 +308,16 @@ func (h *Health) message() string {
 	return strings.Join(reasons, "; ")
 }
 
+// hasTemporaryFailure reports whether a server is unhealthy for a temporary reason. The server's
+// message is the error of its request to the leader, so it means the same as in an error response.
+func (h *Health) hasTemporaryFailure() bool {
+	if h.Server == nil || h.Server.OK {
+		return false
+	}
+	kinds, _ := new(transport.Endpoint).Classify(http.StatusInternalServerError, h.Server.Message)
+	return slices.Contains(kinds, ErrUnavailable)
+}
+
 var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: "/v1/agent/health", unhealthyStatus: http.StatusInternalServerError}
 
 // Health reports whether an agent is healthy in the given roles, or in all of its roles if none are
@@ -296,7 +325,8 @@ var healthEndpoint = &endpoint{name: "Health", method: http.MethodGet, path: "/v
 //
 // If the agent is unhealthy, the error is ErrUnhealthy, and the returned Health contains the
 // reasons. If the reason is that the region has no leader, the error is also ErrNoLeader. The
-// server waits 5 s for a leader before it responds.
+// server waits 5 s for a leader before it responds. If a server cannot reach its leader, as in the
+// first second after the leader has died, the error is also ErrUnavailable.
 //
 // If the agent does not have a requested role, the error is ErrServerOnly or ErrClientOnly. Like a
 // call with FailFast, Health does not wait for an agent that is down.
@@ -339,6 +369,8 @@ func (a *Agent) Health(ctx context.Context, roles ...Role) (*Health, error) {
 	kinds := []error{ErrUnhealthy}
 	if strings.Contains(health.message(), "leader") {
 		kinds = []error{ErrNoLeader, ErrUnhealthy, ErrUnavailable}
+	} else if health.hasTemporaryFailure() {
+		kinds = append(kinds, ErrUnavailable)
 	}
 	return &health.Health, r.apiError(res.StatusCode, health.message(), kinds...)
 }

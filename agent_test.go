@@ -11,6 +11,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -147,6 +148,69 @@ func TestHealthHasOneMeaning(t *testing.T) {
 		assert.Equal(t, noLeader, errors.Is(err, nomad.ErrNoLeader))
 		assert.NotErrorIs(t, err, nomad.ErrNotFound)
 		assert.NotErrorIs(t, err, nomad.ErrPermissionDenied)
+	}
+}
+
+// For about a second after the leader has died, a follower reports why it cannot reach it.
+func TestHealthAfterLeaderHasDied(t *testing.T) {
+	for report, isTemporary := range map[string]bool{
+		`{"server":{"ok":false,"message":"rpc error: EOF"}}`:                                     true,
+		`{"server":{"ok":false,"message":"rpc error: failed to get conn: dial tcp: refused"}}`:   true,
+		`{"server":{"ok":false,"message":"rpc error: EOF"},"client":{"ok":true,"message":"ok"}}`: true,
+		`{"server":{"ok":false,"message":"rpc error: Permission denied"}}`:                       false,
+		`{"client":{"ok":false,"message":"no known servers"}}`:                                   false,
+	} {
+		client := testkit.NewClient(t, testkit.WithResponse(http.StatusInternalServerError, report))
+		health, err := client.Agent.Health(t.Context())
+		assert.NotNil(t, health, report)
+		assert.Equal(t, "ErrUnhealthy", testkit.Meaning(err), report)
+		assert.Equal(t, isTemporary, errors.Is(err, nomad.ErrUnavailable), report)
+	}
+}
+
+// A client agent first pings a restarted server over its old connection.
+func TestUpdateServersAfterRestart(t *testing.T) {
+	const (
+		failedPing = "1 error occurred:\n\t* Server at address 10.0.0.1:4647 failed ping: rpc error: "
+		dead       = failedPing + "stream closed\n\n"
+		refused    = failedPing + "failed to get conn: dial tcp 10.0.0.1:4647: connect: connection refused\n\n"
+		success    = ""
+		lost       = "the connection is lost"
+		hangs      = "the agent does not respond"
+	)
+	for name, test := range map[string]struct {
+		retries   int
+		responses []string
+		want      error
+	}{
+		"the server was restarted":     {1, []string{dead, success}, nil},
+		"it is repeated only once":     {4, []string{dead, dead}, nomad.ErrInvalidArgument},
+		"the address is wrong":         {4, []string{refused}, nomad.ErrInvalidArgument},
+		"retries are turned off":       {0, []string{dead}, nomad.ErrInvalidArgument},
+		"an earlier attempt was lost":  {1, []string{lost, dead}, nomad.ErrOutcomeUnknown},
+		"both requests have a timeout": {1, []string{dead, hangs}, nomad.ErrUnavailable},
+	} {
+		var requests atomic.Int32
+		agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(5 * time.Second)
+			switch response := test.responses[requests.Add(1)-1]; response {
+			case success:
+			case lost:
+				panic(http.ErrAbortHandler)
+			case hangs:
+				<-r.Context().Done()
+			default:
+				http.Error(w, response, http.StatusBadRequest)
+			}
+		})
+		testkit.InBubble(t, name, agent, func(t *testing.T, client *nomad.Client) {
+			client, err := client.With(nomad.WithRetries(test.retries))
+			require.NoError(t, err)
+			began := time.Now()
+			assert.ErrorIs(t, client.Agent.UpdateServers(t.Context(), "10.0.0.1:4647"), test.want)
+			assert.Len(t, test.responses, int(requests.Load()))
+			assert.LessOrEqual(t, time.Since(began), nomad.DefaultTimeout)
+		})
 	}
 }
 

@@ -238,3 +238,17 @@ func TestWaitingDoesNotHelp(t *testing.T) {
 		})
 	}
 }
+
+// A server that cannot reach its leader has still responded, although its error is ErrUnavailable.
+func TestHealthAfterLeaderHasDied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t).Agent("server-1")
+		agent.Inject(nomadtest.Status(500, `{"server":{"ok":false,"message":"rpc error: EOF"}}`), nomadtest.On("health"))
+		for event, err := range watch.Health(t.Context(), agent.Client().Agent, watch.Options{}) {
+			require.NoError(t, err)
+			assert.Equal(t, watch.Unhealthy, event.Kind)
+			assert.ErrorIs(t, event.Err, nomad.ErrUnavailable)
+			break
+		}
+	})
+}
