@@ -16,8 +16,8 @@ const (
 	firstBackoff = 100 * time.Millisecond
 	maxBackoff   = 2 * time.Second
 
-	// routeWait limits how long a request waits for the probe that shows whether a 404 came from
-	// Nomad or from a proxy.
+	// routeWait limits how long a request waits for the probe that shows whether a 404 or an empty
+	// response came from Nomad or from a proxy.
 	routeWait = 2 * time.Second
 
 	// leaderWait is how long a server holds a request while there is no leader. The server keeps
