@@ -34,6 +34,8 @@ const malformedUser = "the user or password in the address is malformed: want ht
 const useWithTransport = ", because the http.Client makes its own connections: " +
 	"to add tracing or other behavior to this library's connections, use WithTransport instead"
 
+const needsBrackets = "an IPv6 address must be in brackets, as in http://[::1]:4646"
+
 const forms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
 
 // TestAddresses checks the URL that each spelling of an address leads to, or the exact error.
@@ -67,7 +69,12 @@ func TestAddresses(t *testing.T) {
 		{in: "http://a:1,http://b:1", err: "this is a list: want one address, or WithAddresses"},
 		{in: "http://a/b//c", err: `"http://a/b//c": the path: it has // in it: use %2F for a slash in a name, as url.PathEscape does`},
 		{in: "localhost", err: `"localhost": ` + forms},
-		{in: "::1:4646", err: "the port is not a number from 1 to 65535: " + forms},
+		{in: "::1:4646", err: needsBrackets},
+		{in: "http://::1:4646", err: needsBrackets},
+		{in: "https://2001:db8::1/nomad", err: needsBrackets},
+		{in: "http://2001:db8:0:0:0:0:0:1:4646", err: needsBrackets},
+		{in: "fe80::1%eth0:14646", err: needsBrackets},
+		{in: "127.0.0.1:4646:4646", err: "the port is not a number from 1 to 65535: " + forms},
 		{in: ":4646", err: `":4646": ` + forms},
 		{in: "http://", err: `"http://": ` + forms},
 		{in: "http://:4646", err: `"http://:4646": ` + forms},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"path/filepath"
 	"regexp"
@@ -70,6 +71,8 @@ func parseAddress(address string) (*url.URL, error) {
 	// The error for an invalid port does not quote the address, because the text after the colon
 	// may be a password.
 	switch {
+	case err != nil && lacksBrackets(text):
+		return nil, errors.New("an IPv6 address must be in brackets, as in http://[::1]:4646")
 	case err != nil && strings.Contains(err.Error(), "invalid port"), err == nil && !isPort(u.Port()):
 		return nil, errors.New("the port is not a number from 1 to 65535: " + addressForms)
 	case err != nil, u.Hostname() == "", !hasScheme && u.Port() == "", u.Scheme != "http" && u.Scheme != "https":
@@ -96,6 +99,19 @@ func parseAddress(address string) (*url.URL, error) {
 	u.RawPath = path
 	u.Path, _ = url.PathUnescape(path)
 	return u, nil
+}
+
+// lacksBrackets reports whether the host in a URL is an IPv6 address without brackets, with or
+// without a port.
+func lacksBrackets(text string) bool {
+	isIPv6 := func(host string) bool {
+		ip, err := netip.ParseAddr(host)
+		return err == nil && ip.Is6()
+	}
+	_, rest, _ := strings.Cut(text, "://")
+	host, _, _ := strings.Cut(rest, "/")
+	colon := strings.LastIndex(host, ":")
+	return colon >= 0 && (isIPv6(host) || isIPv6(host[:colon]))
 }
 
 // isPort reports whether port is valid in a URL. An empty port is valid, and means the scheme's

@@ -17,8 +17,9 @@ var (
 
 	// These patterns match the lowercased messages for an invalid token and for an unknown server
 	// or node. The status and the wording vary with the endpoint and the version of Nomad.
-	invalidToken  = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token`)
-	unknownTarget = regexp.MustCompile(`^(rpc error: )*unknown (nomad server |node "|node$)`)
+	invalidToken = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token|` +
+		`^(rpc error: )*(` + refusedIdentity + `)$`)
+	unknownTarget = regexp.MustCompile(`^(rpc error: )*unknown (nomad server |node "|node [0-9a-f-]{36}$|node$)`)
 
 	// lostConnection matches the messages of an agent that has lost its connection to another
 	// agent. Most alternatives match the network error at the end of the message, because prefixes
@@ -70,6 +71,13 @@ func cutNote(body string) (message, note string) {
 // token with the leader.
 const taskAPIFailure = "server error authenticating request"
 
+// refusedIdentity is a pattern for a server's reasons to refuse a workload identity. A client agent
+// passes them on without saying that they are about the token.
+const refusedIdentity = `allocation is terminal|allocation does not exist|invalid (claims|signature): .*`
+
+// taskAPINeedsToken is the hint for the response of the task API to a request without a token.
+const taskAPINeedsToken = "the task API requires a token, such as the workload identity in NOMAD_TOKEN"
+
 // maxErrorBody is the number of bytes of an error response that are used to classify it.
 const maxErrorBody = 64 << 10
 
@@ -101,7 +109,7 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 	}
 	statusErr := r.statusError(res.StatusCode, start, kinds...)
 	statusErr.Body = &text
-	statusErr.Hint = hint
+	statusErr.Hint = r.refineHint(hint, statusErr.Message)
 	statusErr.retryAfter = retryAfter(res.Header)
 	statusErr.hasMark = hasMark(res.Header)
 
@@ -121,6 +129,24 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 		}
 	}
 	return statusErr
+}
+
+// refineHint replaces the hint for a message if the request's token or address points to another
+// cause than the message alone does. Otherwise it returns hint.
+func (r *request) refineHint(hint, message string) string {
+	const proxyNeedsLogin = "a proxy in front of the agent requires authentication (see WithHeader and WithBasicAuth)"
+	token := cmp.Or(r.callerToken, r.token)
+	_, isIdentity := expiry(token)
+	switch {
+	case hint == taskAPINeedsToken && token != "":
+		// Sign-on proxies send the same response as the task API.
+		return proxyNeedsLogin
+	case hint == taskAPINeedsToken && r.config.Socket == "":
+		return proxyNeedsLogin + ", or " + hint
+	case isIdentity && !r.route.isAboutToken && strings.Contains(message, "acl token lookup failed: index error"):
+		return "before Nomad 1.11.1, a server accepts no workload identity for this call: use an ACL token"
+	}
+	return hint
 }
 
 // isFromProxy reports whether a response appears to come from a proxy, because it lacks the headers
@@ -223,7 +249,7 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 	case status != http.StatusNotFound && invalidToken.MatchString(text):
 		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)
 	case status == http.StatusUnauthorized && text == "unauthorized":
-		return means("the task API requires a token, such as the workload identity in NOMAD_TOKEN", ErrPermissionDenied)
+		return means(taskAPINeedsToken, ErrPermissionDenied)
 	case status == http.StatusUnauthorized:
 		return means("a proxy in front of the agent requires a user and password: see WithBasicAuth", ErrPermissionDenied)
 	case status == http.StatusProxyAuthRequired:

@@ -2,9 +2,11 @@ package transport_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -46,6 +48,8 @@ func TestMeanings(t *testing.T) {
 		{500, "RPC Error:: 403,Permission denied", "ErrPermissionDenied"},
 		{500, "RPC Error:: x,y", ""},
 		{500, "unknown Nomad server nope.global", "ErrNotFound"},
+		{500, "rpc error: rpc error: Unknown node 5f6ca7d8-9be8-4d2a-8b26-0d5a2c6f9e9c", "ErrNotFound"},
+		{500, "unknown node pool scheduler", ""},
 		{500, "No path to region", "ErrNotFound"},
 		{500, "rpc error: failed to lookup eval: eval lookup failed: index error: UUID must be 36 characters", "ErrInvalidArgument"},
 		{500, "RPC Error:: 500,node lookup failed: index error: UUID must be 36 characters", "ErrInvalidArgument"},
@@ -82,4 +86,59 @@ func TestUnknownOwnToken(t *testing.T) {
 		_, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/acl/token/self"}, nil)
 		assert.ErrorIs(t, err, nomad.ErrPermissionDenied, version)
 	}
+}
+
+// A client agent passes on a server's reason for refusing a workload identity, with status 500.
+func TestIdentityAtClientAgent(t *testing.T) {
+	for message, isRefused := range map[string]bool{
+		"rpc error: allocation is terminal":                                                         true,
+		"rpc error: rpc error: allocation does not exist":                                           true,
+		"rpc error: invalid claims: go-jose/go-jose/jwt: validation failed, token is expired (exp)": true,
+		"rpc error: invalid signature: go-jose/go-jose: error in cryptographic primitive":           true,
+		"rpc error: a later step failed: allocation is terminal":                                    false,
+	} {
+		client := testkit.NewClient(t, testkit.WithResponse(http.StatusInternalServerError, message))
+		err := client.Agent.UpdateServers(t.Context(), "10.0.0.1:4647")
+		assert.Equal(t, isRefused, errors.Is(err, nomad.ErrInvalidToken), message)
+		assert.Equal(t, !isRefused, errors.Is(err, nomad.ErrOutcomeUnknown), message)
+	}
+}
+
+// Older servers take a valid workload identity for a malformed ACL token.
+func TestIdentityAtOldServer(t *testing.T) {
+	const (
+		identity  = "e30.e30.c2lnbmF0dXJl"
+		malformed = "acl token lookup failed: index error: UUID must be 36 characters"
+	)
+	for _, test := range []struct{ token, path, want string }{
+		{identity, "/v1/agent/self", "a server accepts no workload identity for this call"},
+		{"short", "/v1/agent/self", "the ACL token is malformed"},
+		{identity, "/v1/acl/token/short", "the ACL token is malformed"},
+	} {
+		client := testkit.NewClient(t, testkit.WithResponse(http.StatusInternalServerError, malformed), nomad.WithToken(test.token))
+		err := getPath(t.Context(), client, test.path)
+		assert.ErrorIs(t, err, nomad.ErrInvalidToken)
+		assert.ErrorContains(t, err, test.want)
+	}
+}
+
+// Nomad looks for a server only in the region of the request.
+func TestServerOfAnotherRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.Debug()).Client("server-1")
+		for range 2 { // Only the second call reads the list of members.
+			_, err := client.Agent.Host(t.Context(), nomad.OnServer("server-2.eu"))
+			assert.ErrorIs(t, err, nomad.ErrNotFound)
+			assert.ErrorContains(t, err, "WithRegion")
+		}
+		inRegion, err := client.With(nomad.WithRegion("eu"))
+		require.NoError(t, err)
+		assert.NoError(t, errorOf(inRegion.Agent.Host(t.Context(), nomad.OnServer("server-2.eu"))))
+
+		client = nomadtest.New(t, nomadtest.Debug()).Client("server-1")
+		require.NoError(t, getPath(t.Context(), client, "/v1/regions"))
+		_, err = client.Agent.Host(t.Context(), nomad.OnServer("typo.global"))
+		require.ErrorIs(t, err, nomad.ErrNotFound)
+		assert.NotContains(t, err.Error(), "WithRegion", "the cluster has no other region")
+	})
 }

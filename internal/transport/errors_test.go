@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -144,6 +145,21 @@ func TestAuthentication(t *testing.T) {
 		assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
 		assert.ErrorContains(t, err, row.hint)
 	}
+}
+
+// A sign-on proxy sends the same 401 as the task API does for a request without a token.
+func TestUnauthorizedNamesItsSource(t *testing.T) {
+	for token, mayBeTaskAPI := range map[string]bool{"": true, "secret": false} {
+		client := testkit.NewClient(t, testkit.WithResponse(http.StatusUnauthorized, "Unauthorized\n"), nomad.WithToken(token))
+		_, err := client.Agent.Members(t.Context())
+		require.ErrorIs(t, err, nomad.ErrPermissionDenied)
+		assert.ErrorContains(t, err, "a proxy in front of the agent requires authentication")
+		assert.Equal(t, mayBeTaskAPI, strings.Contains(err.Error(), "task API"), err)
+	}
+
+	agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1, nomadtest.Socket())).Agent("client-1")
+	_, err := testkit.NewClient(t, nomad.WithAddress("unix://"+filepath.ToSlash(agent.SocketPath()))).Agent.Members(t.Context())
+	assert.ErrorContains(t, err, "Unauthorized: the task API requires a token")
 }
 
 // TestExpiredIdentity replaces the file of an identity that the agent does not accept any more.

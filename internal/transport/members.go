@@ -27,11 +27,18 @@ func (t *Transport) explainMissing(attempt *attempt, err error) error {
 	explained := *response
 	server := unknownServer.FindStringSubmatch(response.Message)
 	switch {
-	case server != nil && req.wasNomadConfirmed:
-		if members := t.monitor.gossip(ctx, req); members.failed[server[1]] {
+	case server != nil:
+		var members gossip
+		if req.wasNomadConfirmed {
+			members = t.monitor.gossip(ctx, req)
+		}
+		if members.failed[server[1]] {
 			explained.addNote(serverHasFailed)
 		} else if members.isUnavailable {
 			explained.addNote(serverMayBeDown)
+		} else if len(members.regions) != 1 {
+			// The cluster has several regions, or the list of members is unknown.
+			explained.Hint = "if this server is in another region, name that region with WithRegion"
 		}
 	case !isNoPath(err):
 		return err

@@ -42,11 +42,12 @@ var (
 		`no (cluster leader|leader|servers|path to region)`,
 		`failed to (get conn|start stream)(: .*)?`,
 		`not ready to serve consistent reads`,
-		`unknown (nomad server \S+|node|node ".*")`,
+		`unknown (nomad server \S+|node|node [0-9a-f-]{36}|node ".*")`,
 
 		// The token could not be checked, or was refused.
 		taskAPIFailure,
 		`(?-i:Permission denied)`,
+		refusedIdentity,
 		`acl token (not found|expired)( or invalid workload identity: .*)?`,
 		`(could not resolve user: )?(acl token lookup failed|failed to (resolve acl|parse signed|verify) token): .*`,
 

@@ -82,6 +82,7 @@ func TestRefusals(t *testing.T) {
 		{signal, 404, "rpc error: No path to node", []error{unavailable, unknown}},
 		{signal, 500, noConn, []error{unavailable, unknown}},
 		{signal, 500, "rpc error: No cluster leader", []error{unavailable, unknown}},
+		{"/v1/client/metadata", 500, "rpc error: Unknown node 5f6ca7d8-9be8-4d2a-8b26-0d5a2c6f9e9c", []error{missing}},
 		{signal, 404, `Unknown allocation "1"`, []error{missing}},
 
 		{dispatch, 500, reset + "wsasend: An existing connection was forcibly closed by the remote host.", []error{unavailable, unknown}},
