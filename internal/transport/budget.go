@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -143,11 +144,17 @@ func (s *retrier) canAffordFailover(ctx context.Context, err error) bool {
 	return s.release != nil
 }
 
+// isRoundFreeToRepeat reports whether the next round needs no budget. The outcome of a round is the
+// error of the agent in use, so the attempts at other agents have to be considered too.
+func (s *retrier) isRoundFreeToRepeat() bool {
+	return isFreeToRepeat(s.outcome.err) && !slices.ContainsFunc(s.errors, countsAsFailure)
+}
+
 // canAffordRetry reports whether the retry budget allows a retry. If an outage or an election has
 // ended since the request began, the request gets one retry regardless of the budget, which the
 // failures at the start of the outage may have used up.
 func (s *retrier) canAffordRetry(ctx context.Context) bool {
-	if isFreeToRepeat(s.outcome.err) {
+	if s.isRoundFreeToRepeat() {
 		return true
 	}
 	if !s.hadFreeRetry && s.monitor.hasRecovered(s.request) {
@@ -164,8 +171,9 @@ func (s *retrier) canAffordRetry(ctx context.Context) bool {
 // reserved all that is left of the budget, it waits for them to finish.
 //
 // Once the call has waited for budgetWait, it goes ahead without a reservation if more than half of
-// the budget is unspent. Otherwise it keeps waiting only if it may wait for the cluster to recover
-// and has not been rate limited.
+// the budget is unspent. Otherwise it keeps waiting only after an outage or an election, when the
+// other retries will probably succeed. In an overload, waiting calls would pile up until they time
+// out.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
 	mayKeepWaiting := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
 	for ctx.Err() == nil {
@@ -177,7 +185,7 @@ func (s *retrier) awaitBudget(ctx context.Context) bool {
 		case s.waitedForBudget < budgetWait:
 		case s.budgets.isMostlyUnspent(s.request):
 			return true
-		case !mayKeepWaiting:
+		case !mayKeepWaiting, !s.monitor.hasRecovered(s.request):
 			return false
 		}
 		pause := firstBackoff/2 + rand.N(firstBackoff)

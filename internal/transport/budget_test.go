@@ -256,3 +256,55 @@ func TestAbandonedAttemptsNeedNoBudget(t *testing.T) {
 		assert.Zero(t, failed.Load())
 	})
 }
+
+// An overloaded endpoint takes a second to fail, so running retries keep the budget reserved. The
+// other calls must fail instead of waiting for it until they time out.
+func TestOverloadDoesNotPileUpCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t).Agent("server-1")
+		client := agent.Client()
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		agent.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+			time.Sleep(time.Second)
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}, nomadtest.On("/v1/jobs"))
+		var calls sync.WaitGroup
+		var slow atomic.Int32
+		for range 300 {
+			calls.Go(func() {
+				began := time.Now()
+				assert.ErrorIs(t, getPath(t.Context(), client, "/v1/jobs"), nomad.ErrUnavailable)
+				if time.Since(began) > 15*time.Second {
+					slow.Add(1)
+				}
+			})
+			time.Sleep(200 * time.Millisecond)
+		}
+		calls.Wait()
+		assert.Zero(t, slow.Load(), "of 300 calls took over 15 s")
+	})
+}
+
+// The attempts at the agent in use are never sent, because it is full. Those at the others fail.
+func TestFullAgentDoesNotBypassBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.MaxConns(2), nomadtest.Expect(3)), nomadtest.Servers(2, nomadtest.Expect(3)))
+		client := clientOf(cluster.Agents()...)
+		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		time.Sleep(20 * time.Second)
+		for range 2 {
+			stream, err := cluster.Client("server-1").Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+			require.NoError(t, err)
+			defer stream.Close()
+		}
+		second := cluster.Agent("server-2").Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"))
+		third := cluster.Agent("server-3").Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"))
+		var calls sync.WaitGroup
+		for range 300 {
+			calls.Go(func() { assert.Error(t, getPath(t.Context(), client, "/v1/jobs")) })
+			time.Sleep(100 * time.Millisecond)
+		}
+		calls.Wait()
+		assert.Less(t, second.Hits()+third.Hits(), 300+100+40, "one request for each call, and one budget in 40 s")
+	})
+}

@@ -339,8 +339,6 @@ func asTemporaryRoleError(err error) error {
 func (s *retrier) awaitRetry(ctx context.Context) bool {
 	req := s.request
 	failed := s.outcome
-	s.tried = nil
-	s.errors = nil
 	if !req.mayRetry(failed.err) {
 		return false
 	}
@@ -349,6 +347,8 @@ func (s *retrier) awaitRetry(ctx context.Context) bool {
 	defer cancel()
 	isDue := s.backOff(waiting) && s.awaitEndOfOutage(waiting)
 	if isDue && s.interruption(ctx) == nil && s.canAffordRetry(waiting) {
+		s.tried = nil
+		s.errors = nil
 		s.previousErr = failed.err
 		s.setOutcome(result{})
 		return true
