@@ -30,8 +30,8 @@ import (
 // [Agent.UpdateServers], [Agent.Reload], [Agent.Schedulers], [Agent.SchedulerConfig] and
 // [Agent.UpdateSchedulerConfig]. They go to the first address, and move on to the next one only if
 // an agent answers that it lacks the required role. Discovered servers come after the addresses
-// that you gave, in no particular order. If the agent cannot be reached, the error is
-// [ErrUnavailable].
+// that you gave, in no particular order, and one that cannot be reached is skipped. If an address
+// that you gave cannot be reached, the error is [ErrUnavailable].
 //
 // To send any call to one particular agent, make a copy of the Client with only that address:
 //

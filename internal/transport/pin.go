@@ -38,21 +38,33 @@ func lacksRole(err error) bool {
 	return errors.Is(err, ErrServerOnly) || errors.Is(err, ErrClientOnly)
 }
 
-// pinToNextAddress handles a pinned request that was rejected because its agent has the wrong role,
-// such as a server where a client agent is needed. It pins the request to the next address, and
-// reports whether it did so.
+// pinToNextAddress pins a request about one agent to the next address, and reports whether it did
+// so. That happens if the agent has the wrong role, such as a server where a client agent is needed.
+// It also happens if a discovered server was never reached, because the program has not named that
+// server. Such a server is tried again in the next round.
 func (s *retrier) pinToNextAddress(ctx context.Context, last result) bool {
 	req := s.request
-	if !req.isAboutOneAgent || !lacksRole(last.err) {
+	switch {
+	case !req.isAboutOneAgent:
+		return false
+	case lacksRole(last.err):
+		s.withoutRole = append(s.withoutRole, last.agent)
+		// Go back to the skipped servers, so that the call does not end with a role error although
+		// one of them may have the role.
+		s.tried = nil
+	case isUnsent(last.err) && !req.mayHaveActed && !slices.Contains(s.monitor.region.given, last.agent):
+		s.tried = append(s.tried, last.agent)
+	default:
 		return false
 	}
-	s.withoutRole = append(s.withoutRole, last.agent)
-	next := s.monitor.nextAddress(ctx, req, s.withoutRole)
+	next := s.monitor.nextAddress(ctx, req, slices.Concat(s.withoutRole, s.tried))
 	if next == nil {
 		return false
 	}
 	req.pinned = next
-	s.roleErr = last.err
+	if lacksRole(last.err) {
+		s.roleErr = last.err
+	}
 	return true
 }
 
@@ -77,27 +89,37 @@ func (m *monitor) nextAddress(ctx context.Context, req *request, except []*agent
 }
 
 // verifyPinned returns an error if req.pinned, the only agent that may receive the request, is not
-// trusted to receive it.
-//
-// A discovered server has to show that it still belongs to the region, because its IP address may
-// have been reassigned to another cluster. Any other address is rejected only if it reports the
-// servers of another region, so that a client agent that has lost all its servers remains
-// reachable.
+// trusted to receive it. It probes the agent again before it rejects it, because the last probe may
+// have failed during a restart that is over.
 func (m *monitor) verifyPinned(ctx context.Context, req *request) error {
 	agent := req.pinned
 	if agent == m.region.given[0] && !agent.isDiscovered {
 		return nil
 	}
 	m.probeAgent(agent, probeInterval)
-	if !agent.isServing(req) {
+	if !agent.isServing(req) || m.reasonToDistrust(agent) != nil {
 		m.probeAgent(agent, maxResultAge)
 		if err := m.awaitProbe(ctx, req, agent); err != nil {
 			return failure{error: err, unsent: true}
 		}
 	}
+	if why := m.reasonToDistrust(agent); why != nil {
+		return failure{error: why, unsent: true, temporary: true}
+	}
+	return nil
+}
+
+// reasonToDistrust returns why an agent may not receive a pinned request according to its last
+// probe, or nil if it may.
+//
+// A discovered server has to show that it still belongs to the region, because its IP address may
+// have been reassigned to another cluster. Any other address is rejected only if it reports the
+// servers of another region, so that a client agent that has lost all its servers remains
+// reachable.
+func (m *monitor) reasonToDistrust(agent *agent) error {
 	namesServers := !agent.probe.isRunning && len(agent.status.servers) > 0
 	if rank, why := m.rankOf(agent); rank == unusable && (agent.isDiscovered || namesServers) {
-		return failure{error: why, unsent: true, temporary: true}
+		return why
 	}
 	return nil
 }

@@ -355,3 +355,93 @@ func TestProfileStaysAtItsAgent(t *testing.T) {
 		assert.Empty(t, cluster.Agent("server-2").Requests())
 	})
 }
+
+// discoverFromClientAgent returns a Client whose only address is that of the last agent of a cluster.
+func discoverFromClientAgent(t *testing.T, cluster *nomadtest.Cluster) *nomad.Client {
+	client := hostsOf(cluster).client(t, nomad.WithAddress(fmt.Sprintf("192.0.2.%d:4646", len(cluster.Agents()))))
+	require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+	return client
+}
+
+// The program has named no server, so any that works will do.
+func TestAgentCallSkipsDiscoveredServer(t *testing.T) {
+	for _, fail := range []func(*nomadtest.Agent){
+		(*nomadtest.Agent).Stop,
+		func(agent *nomadtest.Agent) { agent.Inject(nomadtest.Stall()) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+			cluster.Agent("server-2").TakeLead()
+			client := discoverFromClientAgent(t, cluster)
+			fail(cluster.Agent("server-1"))
+			config, err := client.Agent.SchedulerConfig(t.Context())
+			require.NoError(t, err)
+			assert.Equal(t, "server-2.global", config.ServerID)
+		})
+	}
+}
+
+// All discovered servers are down, and the first one comes back while the call still has retries.
+func TestAgentCallReturnsToSkippedServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		client, err := discoverFromClientAgent(t, cluster).With(nomad.WithRetries(6))
+		require.NoError(t, err)
+		for _, server := range cluster.Agents()[:3] {
+			server.Stop()
+		}
+		time.AfterFunc(500*time.Millisecond, cluster.Agent("server-1").Start)
+		assert.NoError(t, errorOf(client.Agent.SchedulerConfig(t.Context())))
+	})
+}
+
+// The discovered server that is down may be the only one that is also a client.
+func TestSkippedServerMayHaveTheRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := hostsOf(cluster).client(t)
+		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+		cluster.Agent("server-2").Stop()
+		_, err := client.Agent.Servers(t.Context())
+		assert.ErrorIs(t, err, nomad.ErrClientOnly)
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+	})
+}
+
+// A discovered server is not skipped once it may have received the request.
+func TestAgentCallStaysAtDiscoveredServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		client := discoverFromClientAgent(t, cluster)
+		first := cluster.Agent("server-1")
+		first.Inject(func(http.ResponseWriter, *http.Request, http.HandlerFunc) {
+			go first.Stop()
+			time.Sleep(time.Millisecond)
+			panic(http.ErrAbortHandler)
+		}, nomadtest.On("schedulers/config"))
+		assert.ErrorIs(t, errorOf(client.Agent.SchedulerConfig(t.Context())), nomad.ErrUnavailable)
+	})
+}
+
+// The first address is also a discovered server, and a probe fails while it restarts.
+func TestAgentCallIgnoresOldProbe(t *testing.T) {
+	for phase := range 10 { // Probes are 10 s apart.
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			cluster.Agent("server-2").TakeLead()
+			client := hostsOf(cluster).client(t)
+			require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+			for range 20 + phase {
+				time.Sleep(time.Second)
+				require.NoError(t, errorOf(client.Agent.Schedulers(t.Context())))
+			}
+			first := cluster.Agent("server-1")
+			first.Stop()
+			time.Sleep(time.Second)
+			require.ErrorIs(t, errorOf(client.Agent.Schedulers(t.Context())), nomad.ErrUnavailable)
+			first.Start()
+			time.Sleep(time.Second)
+			assert.NoError(t, errorOf(client.Agent.Schedulers(t.Context())), "phase %d", phase)
+		})
+	}
+}

@@ -86,17 +86,23 @@ func noWrongAnswer(w *world, c *call) string {
 
 // staysAtItsAgent checks that a call about one server's settings goes only to the first address. If
 // that is the local agent, the call may also go to the second address, or to one discovered server.
+// It may skip a discovered server at which it has had no effect.
 func staysAtItsAgent(w *world, c *call) string {
 	if c.kind != setting || len(c.requests) == 0 {
 		return ""
 	}
 	server := w.addresses[0]
-	if server == localAgent && len(w.addresses) > 1 {
-		server = w.addresses[1]
-	} else if server == localAgent {
+	isDiscovered := server == localAgent && len(w.addresses) == 1
+	if isDiscovered {
 		server = c.requests[len(c.requests)-1].to
+	} else if server == localAgent {
+		server = w.addresses[1]
 	}
-	if slices.ContainsFunc(c.requests, func(r *request) bool { return r.to != w.addresses[0] && r.to != server }) {
+	isAstray := func(r *request) bool {
+		wasSkipped := isDiscovered && r.hadNoEffect
+		return r.to != w.addresses[0] && r.to != server && !wasSkipped
+	}
+	if slices.ContainsFunc(c.requests, isAstray) {
 		return "it went to another agent"
 	}
 	return ""
