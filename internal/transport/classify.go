@@ -118,7 +118,7 @@ func (r *request) classify(res *http.Response, text string) *StatusError {
 		statusErr.Kinds = []error{ErrUnavailable}
 		statusErr.Hint = "this response is not from Nomad: a proxy has no route to it"
 		statusErr.isFromProxy = true
-	case res.StatusCode == http.StatusInternalServerError && r.route.hasJob && !r.isMultiregion && isInvalidJob(start):
+	case res.StatusCode == http.StatusInternalServerError && r.hasInvalidJob(start):
 		statusErr.addNote(jobIsInvalid)
 	case strings.EqualFold(statusErr.Message, taskAPIFailure):
 		expires, isIdentity := expiry(cmp.Or(r.renewedToken, r.callerToken, r.token))

@@ -37,7 +37,7 @@ func (r *request) hasNotActed(err error) bool {
 // mayFailAfterWriting reports whether the request may have been applied even though the response
 // suggests that it was rejected.
 func (r *request) mayFailAfterWriting(response *StatusError) bool {
-	if r.isMultiregion {
+	if r.isMultiregion && response.note != jobIsInvalid {
 		// Nomad stores a multiregion job before it contacts the other regions, so an error from one
 		// of those regions arrives after the write. That includes a 403, because an agent turns any
 		// error that ends in "Permission denied" into a 403.

@@ -56,6 +56,7 @@ var (
 		`server only endpoint`,
 		`(nomad )?enterprise only( endpoint)?`,
 		`(failed to lookup \w+: )?([\w -]+ lookup failed: )+index error: .*`,
+		`validating volume ".*" against state failed: node lookup failed: index error: .*`,
 		`illegal base64 data at input byte \d+`,
 
 		// The request was forwarded, and the receiving agent rejected it with a 4xx status.
@@ -97,8 +98,12 @@ func isRefusalMessage(message string) bool {
 	return false
 }
 
-// isInvalidJob reports whether message, the response to a request with a job, is a list of
-// validation errors.
-func isInvalidJob(message string) bool {
+// hasInvalidJob reports whether the request has a job, and the message in its response is a list of
+// validation errors. For a multiregion job, such a list can also come from another region after the
+// write, unless it says that this edition of Nomad accepts no such jobs.
+func (r *request) hasInvalidJob(message string) bool {
+	if !r.route.hasJob || r.isMultiregion && !strings.Contains(message, "\t* Multiregion jobs are unlicensed.") {
+		return false
+	}
 	return errorList.MatchString(message) && (!remoteFailure.MatchString(message) || vaultDenial.MatchString(message))
 }

@@ -84,6 +84,7 @@ func TestRefusalsOfRealServers(t *testing.T) {
 		{"missing namespace", "/v1/jobs", jobWith("new", object{"Namespace": "none"}), missing},
 		{"missing region", "/v1/jobs", jobWith("new", object{"Region": "erope"}), missing},
 		{"missing node pool", "/v1/jobs", jobWith("new", object{"NodePool": "none"}), missing},
+		{"multiregion job", "/v1/jobs", jobWith("new", object{"Multiregion": object{"Regions": []object{{"Name": "global"}}}}), invalid},
 		{"another type", "/v1/jobs", jobWith("plain", object{"Type": "service"}), invalid},
 		{"becomes periodic", "/v1/jobs", jobWith("plain", periodic), invalid},
 		{"stops being periodic", "/v1/jobs", jobWith("cron", nil), invalid},
@@ -107,6 +108,7 @@ func TestRefusalsOfRealServers(t *testing.T) {
 		{"launch of a plain job", "/v1/job/plain/periodic/force", object{}, invalid},
 		{"missing deployment", "/v1/deployment/fail/" + unknownID, object{}, missing},
 		{"missing node", "/v1/node/" + unknownID + "/drain", object{"NodeID": unknownID}, missing},
+		{"metadata of a missing node", "/v1/client/metadata", object{"NodeID": unknownID, "Meta": object{"a": "b"}}, missing},
 		{"invalid namespace", "/v1/namespace", object{"Name": "a b"}, invalid},
 	}
 	// Nomad stores this job, and fails afterwards with a message that quotes the schedule.

@@ -71,6 +71,7 @@ func TestRefusals(t *testing.T) {
 		{dispatch, 500, "No cluster leader was found for the next step", []error{unavailable, unknown}},
 		{dispatch, 500, "RPC Error:: 404,Unknown job", []error{missing}},
 		{dispatch, 500, "RPC Error:: 500,node lookup failed: index error: UUID must be 36 characters", []error{invalid}},
+		{"/v1/volume/host/create", 500, `validating volume "disk" against state failed: node lookup failed: index error: UUID must be 36 characters`, []error{invalid}},
 		{dispatch, 408, "", []error{unavailable, unknown}},
 		{dispatch, 499, "", nil},
 		{dispatch, 400, "<html>Bad Request</html>", []error{invalid}},
@@ -167,6 +168,22 @@ func TestMultiregionJobMayBeStored(t *testing.T) {
 	}
 }
 
+// Without Enterprise, Nomad refuses every multiregion job before it writes.
+func TestMultiregionJobIsUnlicensed(t *testing.T) {
+	for _, message := range []string{
+		"1 error occurred:\n\t* Multiregion jobs are unlicensed.\n\n",
+		"rpc error: 2 errors occurred:\n\t* Invalid job type: \"odd\"\n\t* Multiregion jobs are unlicensed.\n\n",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			errs, _ := registerBothWays(t, `{"Multiregion":{"Regions":[{"Name":"east"}]}}`, 500, message)
+			for _, err := range errs {
+				assert.ErrorIs(t, err, nomad.ErrInvalidArgument, message)
+				assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown, message)
+			}
+		})
+	}
+}
+
 func TestRegionOfJob(t *testing.T) {
 	for job, want := range map[string]error{
 		`{"Region":"erope","Multiregion":null}`: nomad.ErrNotFound,
@@ -259,5 +276,16 @@ func TestNodeReadWithShortTimeout(t *testing.T) {
 		agent.Inject(nomadtest.Status(500, "rpc error: EOF"), nomadtest.On(path), nomadtest.Times(1))
 		agent.Inject(nomadtest.Status(200, `{"Timestamp":1}`), nomadtest.On(path))
 		assert.NoError(t, getPath(t.Context(), agent.Client(nomad.WithTimeout(time.Second)), path))
+	})
+}
+
+func TestNodeReadFailsFast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const path = "/v1/client/allocation/1/stats"
+		agent := nomadtest.New(t).Agent("server-1")
+		agent.Inject(nomadtest.Status(500, "rpc error: EOF"), nomadtest.On(path))
+		began := time.Now()
+		assert.ErrorIs(t, getPath(nomad.FailFast(t.Context()), agent.Client(), path), nomad.ErrUnavailable)
+		assert.Less(t, time.Since(began), 2500*time.Millisecond)
 	})
 }

@@ -90,11 +90,13 @@ func (s *retrier) pause() (time.Duration, bool) {
 
 // hasMissedNode reports whether a temporary failure means that the servers cannot reach the node
 // that the request is for. When a node's server dies, the node needs a few seconds to connect to
-// another one.
+// another one. For a request that fails fast, only Nomad's own message for this situation counts.
 func (r *request) hasMissedNode(response *StatusError) bool {
+	if strings.Contains(response.Message, "No path to node") {
+		return true
+	}
 	isForNode := strings.HasPrefix(r.path, nodePrefix) || r.query.Has("node_id")
-	return isForNode && response.StatusCode == http.StatusInternalServerError ||
-		strings.Contains(response.Message, "No path to node")
+	return isForNode && !r.failsFast && response.StatusCode == http.StatusInternalServerError
 }
 
 // hasWaited reports whether the agent or the connection pool already waited for recovery before it
