@@ -85,7 +85,11 @@ func (a *agent) get(ctx context.Context, began time.Time) (*conn, error) {
 			}
 		case <-recheck:
 			recheck = nil
-			if err := a.recentRefusal(); err != nil && dialed == nil && !a.hasUsable() {
+			// A dial that has begun is left to finish, because it can take this long to reach a
+			// distant agent. One that is waiting for its turn may never get it.
+			isConnecting := dialed != nil && !ticketOf(ctx).awaitsTurn.Load()
+			if err := a.recentRefusal(); err != nil && !isConnecting && !a.hasUsable() {
+				cancel()
 				return nil, err
 			}
 		case <-ctx.Done():
@@ -240,6 +244,9 @@ func (a *agent) dial(ctx context.Context, slot chan struct{}, isSpare bool) (res
 // quickly if the agent has room again, or if the refusals came from a load balancer that briefly
 // had no backend.
 func (a *agent) takeTurn(ctx context.Context) bool {
+	ticket := ticketOf(ctx)
+	ticket.awaitsTurn.Store(true)
+	defer ticket.awaitsTurn.Store(false)
 	for {
 		a.mu.Lock()
 		mayDial := a.dialing <= max(0, a.acceptedInRow-chanceAccepts)

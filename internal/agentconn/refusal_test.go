@@ -373,3 +373,42 @@ func TestDroppedPackets(t *testing.T) {
 		assert.Equal(t, time.Second, took)
 	})
 }
+
+// After a refusal, dials take turns. Here each takes over a second, so two requests that could go to
+// another agent get different answers.
+func TestWaitingForTurn(t *testing.T) {
+	inBubble(t, "only the request whose dial has begun keeps waiting", func(t *testing.T) {
+		agent := serve(t, &agent{limit: 0}, answersAfter(ms))
+		var delay atomic.Int64
+		dial := memnet.DialContext(nil)
+		pool := agentconn.New(&http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			time.Sleep(time.Duration(delay.Load()))
+			return dial(ctx, network, address)
+		}}, func(string) *tls.Config { return new(tls.Config) }, 64)
+		defer pool.Close()
+		send := func() (time.Duration, error) {
+			began := time.Now()
+			err := request(agentconn.WithTicket(t.Context(), &agentconn.Ticket{HasAlternative: true}), pool, "http://"+address)
+			return time.Since(began), err
+		}
+		_, err := send()
+		require.ErrorIs(t, err, agentconn.ErrFull)
+
+		agent.set(100, false)
+		delay.Store(int64(700 * ms))
+		inParallel(2, func(i int) {
+			time.Sleep(time.Duration(i) * ms)
+			took, err := send()
+			if i == 0 {
+				assert.NoError(t, err)
+				assert.Greater(t, took, time.Second)
+			} else {
+				assert.ErrorIs(t, err, agentconn.ErrFull)
+				assert.Equal(t, time.Second, took)
+			}
+		})
+		time.Sleep(5 * time.Second)
+		_, _, accepted := agent.counts()
+		assert.Equal(t, 1, accepted, "the dial of the request that gave up has ended with it")
+	})
+}

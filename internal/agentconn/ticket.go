@@ -25,6 +25,9 @@ type Ticket struct {
 	SkipsQueue bool
 
 	state atomic.Int32
+
+	// awaitsTurn is set while the request's dial is waiting for its turn at a full agent.
+	awaitsTurn atomic.Bool
 }
 
 // A Ticket goes from unused to queued, and then to either sent or withdrawn. It never returns to an
