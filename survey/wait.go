@@ -134,8 +134,9 @@ func (s *settings) wait(ctx context.Context, agents []*nomad.Client) (*Cluster, 
 	if lastReason == nil {
 		lastReason = errors.New("the first check did not finish")
 	}
+	lastReason = period.explain(lastReason)
 	report(lastReason)
-	return lastCluster, waitEndedError(ctx, period.explain(lastReason))
+	return lastCluster, waitEndedError(ctx, lastReason)
 }
 
 // check looks at the cluster once, and returns why no server may be stopped, or nil if one may. The

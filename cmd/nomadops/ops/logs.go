@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 )
 
 // logsOptions holds the flags of nomadops logs.
@@ -108,7 +109,11 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 	defer stop()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	routes, err := warmUp(ctx, conn, out, func() ([]route, error) { return logRoutes(ctx, opts, conn) })
+	// Unlike conn.warmUp, this limit also applies without a token, because a server that has just
+	// started does not know the anonymous policy either.
+	logWarmUp := min(acltoken.WarmUp, conn.timeout)
+	explainDelay := warmUpNote(out, logWarmUp)
+	routes, err := retryRefused(ctx, conn.warmUp, explainDelay, func() ([]route, error) { return logRoutes(ctx, opts, conn) })
 	if err != nil {
 		return err
 	}
@@ -120,6 +125,8 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 	logOut := newLogPrinter(opts, out, names, cancel)
 	var sources []*logSource
 	for _, r := range routes {
+		r.warmUp = logWarmUp
+		r.explainDelay = explainDelay
 		sources = append(sources, newLogSource(opts, r, pattern, logOut))
 	}
 	if opts.follow {

@@ -46,6 +46,11 @@ type route struct {
 	// findServer looks for a server again, and returns the route that it would get now. It is only set
 	// for a server that could not be reached directly.
 	findServer func(context.Context) (route, bool)
+
+	// warmUp is how long Monitor retries a refused token, or 0 for acltoken.WarmUp. If explainDelay is
+	// not nil, it is called before each of these retries.
+	warmUp       time.Duration
+	explainDelay func()
 }
 
 // tryDirect switches a route to a node to the node's own address if that node responds there, and
@@ -153,7 +158,7 @@ func (r *route) Monitor(ctx context.Context, opts nomad.MonitorOptions) (*nomad.
 		r.retryDirect(ctx)
 	}
 	opts.Target = r.target
-	log, err := retryRefused(ctx, acltoken.WarmUp, func() {}, func() (*nomad.LogStream, error) {
+	log, err := retryRefused(ctx, cmp.Or(r.warmUp, acltoken.WarmUp), r.explainDelay, func() (*nomad.LogStream, error) {
 		return r.client.Agent.Monitor(ctx, opts)
 	})
 	if errors.Is(err, nomad.ErrServerOnly) {

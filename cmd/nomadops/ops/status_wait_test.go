@@ -210,3 +210,15 @@ func TestWaitWithMinHealthyTime(t *testing.T) {
 		}
 	})
 }
+
+// The wait times out while all servers are healthy, but one of them has crashed shortly before.
+func TestWaitEndsBetweenTwoCrashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		time.AfterFunc(20*time.Second, cluster.Agent("server-3").Stop)
+		time.AfterFunc(21*time.Second, cluster.Agent("server-3").Start)
+		got := runAs(t, "nomadops", "status", "-wait", "40s", "-min-healthy-time", "30s", "-address", addresses(cluster))
+		assert.Equal(t, 1, got.code)
+		matches(t, got.log, `must stay so for 30s; the last failure was: .*server-3.*\nnomadops: timed out; do not stop another server\n\z`)
+	})
+}

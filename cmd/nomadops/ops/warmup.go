@@ -17,19 +17,26 @@ const refusalInterval = 500 * time.Millisecond
 // A subcommand uses it for the steps that end it if the token is refused. Such a step must be safe to
 // repeat, so it must not read the operator's input, open a file or print a result.
 func warmUp[T any](ctx context.Context, conn *connection, out *printer, step func() (T, error)) (T, error) {
-	explainDelay := sync.OnceFunc(func() {
-		out.note("the ACL token was refused; retrying for up to %v, in case the server has just started", conn.warmUp)
+	return retryRefused(ctx, conn.warmUp, warmUpNote(out, conn.warmUp), step)
+}
+
+// warmUpNote returns a function that tells the operator that a refused token is being retried for up
+// to limit. Only its first call prints anything.
+func warmUpNote(out *printer, limit time.Duration) func() {
+	return sync.OnceFunc(func() {
+		out.note("the ACL token was refused; retrying for up to %v, in case the server has just started", limit)
 	})
-	return retryRefused(ctx, conn.warmUp, explainDelay, step)
 }
 
 // retryRefused calls step until the ACL token is no longer refused, the limit has passed or the
-// context ends. It calls onRetry before each pause.
+// context ends. It calls onRetry before each pause, unless onRetry is nil.
 func retryRefused[T any](ctx context.Context, limit time.Duration, onRetry func(), step func() (T, error)) (T, error) {
 	result, err := step()
 	deadline := time.Now().Add(limit)
 	for acltoken.IsRefused(err) && time.Now().Before(deadline) {
-		onRetry()
+		if onRetry != nil {
+			onRetry()
+		}
 		sleep(ctx, refusalInterval)
 		if ctx.Err() != nil {
 			break

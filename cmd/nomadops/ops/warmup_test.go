@@ -32,6 +32,7 @@ func TestSubcommandsWaitForAStartingServer(t *testing.T) {
 		"status -self",
 		"diff -write state",
 		"logs",
+		"logs -self",
 		"join -expect 1",
 		"bundle -duration 0 -pprof-duration 0",
 		"profile -type heap",
@@ -65,6 +66,19 @@ func TestRefusedTokenIsGivenUp(t *testing.T) {
 			assert.Equal(t, want, time.Since(started), "exact in simulated time")
 		}
 		assert.NotContains(t, run(t, agent, append(unknown, "-every", "5m")...).log, "retrying")
+	})
+}
+
+// The token may list the servers, so only the requests for their logs are refused.
+func TestLogsGiveUpRefusedToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs()).Agent("server-1")
+		started := time.Now()
+		got := run(t, agent, "logs", "-token", nomadtest.NodeReadToken, "-timeout", "3s")
+		assert.Equal(t, 2, got.code)
+		assert.Contains(t, got.log, "Permission denied")
+		assert.Equal(t, 1, strings.Count(got.log, "the ACL token was refused; retrying for up to 3s"), got.log)
+		assert.Equal(t, 3*time.Second, time.Since(started), "exact in simulated time")
 	})
 }
 
