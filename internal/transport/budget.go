@@ -62,6 +62,14 @@ func (b *budgets) isMostlyUnspent(req *request) bool {
 	return b.left(budgetOf(req)) > budgetSize/2
 }
 
+// whenFull returns the time at which the request's budget will be full again. That time moves ahead
+// whenever a retry fails.
+func (b *budgets) whenFull(req *request) time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.fullAt[budgetOf(req)]
+}
+
 // reserve sets aside one retry of the request's budget. Without reservations, every call in a burst
 // could be retried before the first of those retries has failed and been charged. The reservation
 // lasts until release is called, or at most for maxHold, because a retry that has not failed by
@@ -171,11 +179,16 @@ func (s *retrier) canAffordRetry(ctx context.Context) bool {
 // reserved all that is left of the budget, it waits for them to finish.
 //
 // Once the call has waited for budgetWait, it goes ahead without a reservation if more than half of
-// the budget is unspent. Otherwise it keeps waiting only after an outage or an election, when the
-// other retries will probably succeed. In an overload, waiting calls would pile up until they time
-// out.
+// the budget is unspent. Otherwise it keeps waiting only if it may wait for the cluster to recover,
+// has not been rate limited, and sees no overload, in which waiting calls would pile up until they
+// time out. The sign of an overload is that other retries fail while the call waits, although no
+// outage or election explains that.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
 	mayKeepWaiting := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
+	fullAt := s.budgets.whenFull(s.request)
+	isOverloaded := func() bool {
+		return s.budgets.whenFull(s.request).After(fullAt) && !s.monitor.hasRecovered(s.request)
+	}
 	for ctx.Err() == nil {
 		var isEmpty bool
 		s.release, isEmpty = s.budgets.reserve(s.request, time.Second)
@@ -185,7 +198,7 @@ func (s *retrier) awaitBudget(ctx context.Context) bool {
 		case s.waitedForBudget < budgetWait:
 		case s.budgets.isMostlyUnspent(s.request):
 			return true
-		case !mayKeepWaiting, !s.monitor.hasRecovered(s.request):
+		case !mayKeepWaiting, isOverloaded():
 			return false
 		}
 		pause := firstBackoff/2 + rand.N(firstBackoff)
