@@ -80,10 +80,13 @@ func TestUnavailable(t *testing.T) {
 		})
 	}
 	t.Run("nobody listens", func(t *testing.T) {
-		server := httptest.NewServer(nil)
-		server.Close()
-		_, err := testkit.NewClient(t, nomad.WithAddress(server.URL), nomad.WithRetries(0)).Agent.Members(t.Context())
-		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		// The agent is in memory, because another process could take a real port that is closed.
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			agent.Stop()
+			_, err := agent.Client(nomad.WithRetries(0)).Agent.Members(t.Context())
+			assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		})
 	})
 	t.Run("the connection is lost", func(t *testing.T) {
 		address := testkit.RawAgent(t, "HTTP/1.1 200 OK\r\nConte")
@@ -104,10 +107,12 @@ func TestUnavailable(t *testing.T) {
 		})
 	})
 	t.Run("over httpClient connections", func(t *testing.T) {
-		server := httptest.NewServer(nil)
-		server.Close()
-		_, err := testkit.NewClient(t, nomad.WithAddress(server.URL)).HTTPClient().Get(server.URL)
-		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			agent.Stop()
+			_, err := agent.Client().HTTPClient().Get(agent.URL())
+			assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		})
 	})
 	t.Run("over httpClient connections, while the agent is full", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -124,10 +129,19 @@ func TestUnavailable(t *testing.T) {
 			assert.True(t, limit.Timeout())
 		})
 	})
-	t.Run("the program has ended the call", func(t *testing.T) {
+	// Without the delay, the response could arrive before a busy machine notices the end of the context.
+	overloaded := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case <-time.After(time.Millisecond):
+			w.WriteHeader(http.StatusServiceUnavailable)
+		case <-r.Context().Done():
+		}
+	})
+	testkit.InBubble(t, "the program has ended the call", overloaded, func(t *testing.T, client *nomad.Client) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := testkit.Serve(t, testkit.Responding(503, "", "")).Agent.Members(ctx)
+		_, err := client.Agent.Members(ctx)
+		assert.ErrorIs(t, err, context.Canceled)
 		assert.NotErrorIs(t, err, nomad.ErrUnavailable)
 	})
 }
@@ -164,18 +178,32 @@ func TestUnauthorizedNamesItsSource(t *testing.T) {
 
 // TestExpiredIdentity replaces the file of an identity that the agent does not accept any more.
 func TestExpiredIdentity(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "nomad_token")
-	require.NoError(t, os.WriteFile(path, []byte("old-identity"), 0o600))
-	client := testkit.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Header.Get("X-Nomad-Token") == "old-identity" {
-			assert.NoError(t, os.WriteFile(path, []byte("new-identity"), 0o600))
-			http.Error(w, "Server error authenticating request", http.StatusInternalServerError)
-			return
-		}
-		io.WriteString(w, "[]")
-	}), nomad.WithTokenFile(path))
-	_, err := client.Agent.Servers(t.Context())
-	assert.NoError(t, err)
+	for _, test := range []struct {
+		name, token string
+		delay       time.Duration
+	}{
+		{"the token shows that it has expired", identityUntil(time.Unix(1, 0)), 0},
+		// This refusal could also be an election, so the retry gets whichever token the Client has by
+		// then. The Client reads the file at most once a second.
+		{"the token does not show it", "old-identity", time.Second},
+	} {
+		path := testkit.WriteFile(t, test.token)
+		agent := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("X-Nomad-Token") == test.token {
+				assert.NoError(t, os.WriteFile(path, []byte("new-identity"), 0o600))
+				time.Sleep(test.delay)
+				http.Error(w, "Server error authenticating request", http.StatusInternalServerError)
+				return
+			}
+			io.WriteString(w, "[]")
+		})
+		testkit.InBubble(t, test.name, agent, func(t *testing.T, client *nomad.Client) {
+			client, err := client.With(nomad.WithTokenFile(path), nomad.WithRetries(1))
+			require.NoError(t, err)
+			_, err = client.Agent.Servers(t.Context())
+			assert.NoError(t, err)
+		})
+	}
 }
 
 // TestCertificateErrors connects to agents with certificates that do not fit. The error names the setting that mends it.
