@@ -3,6 +3,7 @@ package survey_test
 import (
 	"context"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -241,6 +242,18 @@ func TestMinHealthyTime(t *testing.T) {
 		_, took, err = waitFor(t, time.Hour, client, urls(cluster), survey.WithMinHealthyTime(minimum))
 		require.NoError(t, err)
 		assert.GreaterOrEqual(t, took, 30*time.Second+minimum)
+	})
+}
+
+// The leader changes while every server keeps responding, and every check passes.
+func TestNewLeaderRestartsHealthyTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		time.AfterFunc(21*time.Second, func() { assert.True(t, cluster.Agent("server-2").TakeLead()) })
+		reasons, took, err := waitFor(t, time.Hour, cluster.Client("server-1"), urls(cluster), survey.WithMinHealthyTime(30*time.Second))
+		require.NoError(t, err)
+		assert.Greater(t, took, 51*time.Second)
+		assert.Contains(t, strings.Join(reasons, "\n"), "lost contact with its leader")
 	})
 }
 

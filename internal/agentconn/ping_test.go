@@ -153,6 +153,14 @@ func TestPings(t *testing.T) {
 		}
 		assert.Equal(t, "OPTIONS PUT PUT PUT", methods())
 	})
+	for _, method := range []string{http.MethodPost, http.MethodDelete, http.MethodPatch} {
+		inBubble(t, "there is one before a "+method, func(t *testing.T) {
+			client, methods := serveRaw(t, func(int, string) string { return done })
+			_, err := client.Do(t.Context(), &nomad.Request{Method: method, Path: "/v1/job/pay"}, nil)
+			require.NoError(t, err)
+			assert.Equal(t, "OPTIONS "+method, methods())
+		})
+	}
 	inBubble(t, "there is none for a read, or after one", func(t *testing.T) {
 		client, methods := serveRaw(t, func(int, string) string { return done })
 		_, err := get(t.Context(), client, "/v1/x")

@@ -208,6 +208,32 @@ func TestDiscoveryOfStranger(t *testing.T) {
 	}
 }
 
+// A call that has no time for a probe must fail rather than send the token to an unchecked address.
+func TestStrangerGetsNoHurriedCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const latency = 100 * time.Millisecond
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Agent("server-1").Inject(nomadtest.Delay(latency))
+		h := hostsOf(cluster)
+		client := h.client(t, nomad.WithToken(nomadtest.ManagementToken))
+		nameOf(t, client)
+
+		stranger := nomadtest.New(t).Agent("server-1")
+		stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			assert.Empty(t, r.Header.Get("X-Nomad-Token"), r.URL.Path)
+			time.Sleep(latency)
+			next(w, r)
+		})
+		h.put(1, stranger)
+		time.Sleep(time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), latency*3/2)
+		defer cancel()
+		_, err := client.Agent.Members(ctx)
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
+		time.Sleep(time.Minute) // until the last probe has ended
+	})
+}
+
 // TestDiscoveryOfSlowServers has servers that take two seconds for everything. They can still show that they belong to the region.
 func TestDiscoveryOfSlowServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/cookiejar"
@@ -543,4 +544,19 @@ func TestHTTPClientErrorNamesAgent(t *testing.T) {
 		assert.ErrorContains(t, err, "POST "+cluster.URL("server-2")+"/v1/jobs")
 		assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
 	})
+}
+
+// A proxy's error page can quote the headers of the request, including a token that only the other
+// client knows.
+func TestHTTPClientTokenIsNotLogged(t *testing.T) {
+	const token = "5f6ca7d8-9be8-4d2a-8b26-0d5a2c6f9e9c"
+	for name, value := range map[string]string{"X-Nomad-Token": token, "Authorization": "Bearer " + token} {
+		var log strings.Builder
+		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		client := testkit.NewClient(t, testkit.WithResponse(http.StatusBadRequest, "bad header: "+token), nomad.WithLogger(logger))
+		_, _, err := send(t, client.HTTPClient(), http.MethodGet, client.Address()+"/v1/jobs", nil, http.Header{name: {value}})
+		require.NoError(t, err)
+		assert.Contains(t, log.String(), "bad header")
+		assert.NotContains(t, log.String(), token, name)
+	}
 }

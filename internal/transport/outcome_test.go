@@ -177,6 +177,34 @@ func TestOutcomeOfHTTPClientRetry(t *testing.T) {
 	})
 }
 
+// The official client takes a 409 for a regular answer, and reads no note in its body. So it must get
+// an error if its own lost attempt may have caused the conflict.
+func TestConflictAfterLostAttempt(t *testing.T) {
+	for name, lost := range map[string]int32{"no attempt was lost": 0, "one was lost": 1} {
+		var requests atomic.Int32
+		agent := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if requests.Add(1) <= lost {
+				panic(http.ErrAbortHandler)
+			}
+			w.WriteHeader(http.StatusConflict)
+			io.WriteString(w, `{"Path":"app","ModifyIndex":8}`)
+		})
+		testkit.InBubble(t, name, agent, func(t *testing.T, client *nomad.Client) {
+			req, err := http.NewRequestWithContext(nomad.Idempotent(t.Context()), http.MethodPut, client.Address()+"/v1/var/app?cas=7", nil)
+			require.NoError(t, err)
+			res, err := client.HTTPClient().Do(req)
+			if lost > 0 {
+				assert.ErrorIs(t, err, nomad.ErrConflict)
+				assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
+				return
+			}
+			require.NoError(t, err)
+			defer res.Body.Close()
+			assert.Equal(t, http.StatusConflict, res.StatusCode)
+		})
+	}
+}
+
 // TestUnknownResult has writes whose result nobody can know, and one that was surely not made.
 func TestUnknownResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

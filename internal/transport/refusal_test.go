@@ -70,6 +70,8 @@ func TestRefusals(t *testing.T) {
 		{dispatch, 500, "one-time token lookup failed: index error: UUID must be 36 characters", []error{invalid}},
 		{dispatch, 500, "No cluster leader was found for the next step", []error{unavailable, unknown}},
 		{dispatch, 500, "RPC Error:: 404,Unknown job", []error{missing}},
+		{dispatch, 500, "RPC Error:: 500,the disk is full", []error{unknown}},
+		{dispatch, 500, "rpc error: RPC Error:: 503,try again", []error{unavailable, unknown}},
 		{dispatch, 500, "RPC Error:: 500,node lookup failed: index error: UUID must be 36 characters", []error{invalid}},
 		{"/v1/volume/host/create", 500, `validating volume "disk" against state failed: node lookup failed: index error: UUID must be 36 characters`, []error{invalid}},
 		{dispatch, 408, "", []error{unavailable, unknown}},

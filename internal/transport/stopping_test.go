@@ -209,6 +209,34 @@ func TestAgentEndsDuringProbes(t *testing.T) {
 	}
 }
 
+// Another call finds the agent down while the probes are running. They may then have succeeded only
+// because they reached the restarted agent.
+func TestAgentRestartsDuringProbes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			res := &http.Response{StatusCode: 200, Header: http.Header{"Vary": {"Accept-Encoding"}}, Body: http.NoBody}
+			switch r.URL.Path {
+			case "/v1/namespace":
+				res.Header.Set("X-Nomad-Index", "0")
+			case "/v1/agent/health":
+				time.Sleep(time.Second)
+				res.Body = io.NopCloser(strings.NewReader(`{"client":{"ok":true}}`))
+			case "/v1/regions":
+				res.Body = io.NopCloser(strings.NewReader(`["global"]`))
+			default:
+				return nil, &net.OpError{Op: "dial", Err: errors.New("connection refused")}
+			}
+			return res, nil
+		})
+		client := testkit.NewClient(t, nomad.WithHTTPClient(&http.Client{Transport: agent}), nomad.WithRetries(0))
+		write := &nomad.Request{Method: http.MethodPut, Path: "/v1/namespace"}
+		require.NoError(t, errorOf(client.Do(t.Context(), write, nil)), "the probes alone show nothing")
+
+		time.AfterFunc(time.Second/2, func() { assert.Error(t, getPath(t.Context(), client, "/v1/jobs")) })
+		assert.ErrorIs(t, errorOf(client.Do(t.Context(), write, nil)), nomad.ErrOutcomeUnknown)
+	})
+}
+
 // A server that has only just lost its leader answers a stale read like an agent that is being stopped.
 // That may cost a retry, but no wait for a leader.
 func TestStaleReadAsTheQuorumIsLost(t *testing.T) {
