@@ -2,8 +2,8 @@
 // calls fail more often, take longer or make more requests. The simulation misses such a change as
 // long as its promises hold.
 //
-//	go run ./internal/test/compare main                # the work tree against a commit
-//	go run ./internal/test/compare 74341bd d4cce23     # the second commit against the first
+//	go run ./internal/test/compare main                  # the work tree against a commit
+//	go run ./internal/test/compare main~1 main           # the second commit against the first
 //	go run ./internal/test/compare -run ForceLeave main  # only the rows whose names match
 //
 // It builds package table of the work tree with both versions, and prints the rows in which they
