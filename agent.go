@@ -45,7 +45,8 @@ var serversEndpoint = &endpoint{name: "Servers", method: http.MethodGet, path: "
 
 // Servers returns the RPC addresses (host:port) of the servers that a client agent knows.
 //
-// The call goes to the first client agent among the Client's addresses, and does not fail over.
+// The call goes to the first client agent among the Client's addresses, and does not fail over. If
+// the first address is a server, the call waits for a later address even if that agent hangs.
 //
 // It requires a client agent (ErrClientOnly) and the ACL capability agent:read.
 //
@@ -63,15 +64,17 @@ var updateServersEndpoint = &endpoint{name: "UpdateServers", method: http.Method
 // UpdateServers replaces the list of servers that a client agent knows. At its next heartbeat, the
 // agent receives the list of its region's servers again.
 //
-// Each address has the form host:port. The port is optional and defaults to 4647. The agent drops
-// addresses that it cannot reach. If none is left, the error is ErrInvalidArgument.
+// Each address has the form host:port. The port is optional and defaults to 4647, but Nomad 1.6.3
+// requires it for an IPv6 address. The agent drops addresses that it cannot reach. If none is left,
+// the error is ErrInvalidArgument.
 //
 // The agent's first attempt to reach a server that was just restarted often fails. If no address is
 // left because of that, the call is repeated once, unless the Client has WithRetries(0).
 //
 // The call goes to the first client agent among the Client's addresses, and does not fail over. It
 // also reaches an agent that has lost all its servers. With ACLs, such an agent accepts only a
-// token that it has seen before, because it cannot ask a server about a new one.
+// token that it has seen before, because it cannot ask a server about a new one. It accepts no
+// workload identity, not even one that it has seen before.
 //
 // It requires a client agent (ErrClientOnly) and the ACL capability agent:write.
 //
@@ -203,7 +206,8 @@ var forceLeaveEndpoint = &endpoint{name: "ForceLeave", method: http.MethodPut, p
 // The leader removes the server shortly after the call, which [Status.Peers] then shows.
 //
 // A server that is still alive rejoins after a few seconds. A retry could affect a server that has
-// recovered in the meantime. Use WithRetries(0) to avoid that.
+// recovered in the meantime. To avoid that, use WithRetries(0) on a Client with one address and no
+// discovery. Otherwise another server still gets the call if the first one fails.
 //
 // The call goes to the agent in use, and fails over to another server.
 //

@@ -81,7 +81,8 @@ type SchedulerConfig struct {
 	// ServerID is the full name of the server. UpdateSchedulerConfig ignores it.
 	ServerID string `json:"server_id"`
 
-	// NumSchedulers is the number of workers. It cannot exceed the server's number of CPU cores.
+	// NumSchedulers is the number of workers. Since Nomad 1.10, it cannot exceed the server's number
+	// of CPU cores.
 	NumSchedulers int `json:"num_schedulers"`
 
 	// EnabledSchedulers lists the schedulers that the workers run: any of "service", "batch",

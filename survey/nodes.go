@@ -37,6 +37,8 @@ const maxLookups = 8
 // Nodes that advertise the same address, such as 127.0.0.1, have unknown health, because one agent would answer for all of them. A node that
 // is down does not count against another node that has taken over its address.
 //
+// A node whose TLS was turned on with SIGHUP still advertises plain HTTP, so its health is unknown.
+//
 // It accepts the options [WithConcurrency] and [WithTimeout]. A node that hangs occupies one of the concurrent requests until its timeout,
 // which is DefaultNodeTimeout by default, and the other requests continue. The servers get one request per node, at most 8 at a time.
 //

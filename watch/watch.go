@@ -80,6 +80,10 @@ type Options struct {
 	// this long, and again after each further period of this length. To measure that, polling
 	// continues while the body of your loop is running. The period starts over if no poll has
 	// succeeded for longer than Interval plus one minute. 0 disables StillFailed.
+	//
+	// Before Nomad 2.0, Autopilot marks a dead server as left within seconds, so Members reports Left
+	// and never StillFailed. A test does not show that, because in nomadtest such a server stays
+	// failed in every version.
 	FailedFor time.Duration
 }
 

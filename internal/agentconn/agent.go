@@ -128,8 +128,8 @@ func (a *agent) waitLimit(ctx context.Context, err error) time.Duration {
 	return maxWaitUnknown
 }
 
-// isBusy reports whether a new request would have to wait for other requests to finish, even though
-// the agent is not full.
+// isBusy reports whether all base slots are taken and no connection is idle, even though the agent
+// is not full. A new request then has to wait for other requests, unless it gets an extra slot.
 func (a *agent) isBusy() bool {
 	return len(a.idle) == 0 && len(a.baseSlots) == cap(a.baseSlots) && a.recentRefusal() == nil
 }

@@ -187,7 +187,7 @@ func (c *conn) checkAge(now time.Time) (expired, needsSpare bool) {
 	limit := c.maxAge
 	if now.Sub(a.lastRefusal) < fullPeriod {
 		// The agent is full, so shorten the lifetime to make room for other processes. The more
-		// connections this process has, the sooner it gives them up.
+		// connections this Pool has, the sooner it gives them up.
 		limit = limit * 4 / time.Duration(4+a.usableConns)
 	}
 	if now.Sub(c.created) < limit {

@@ -1,12 +1,12 @@
-// Package agentconn shares connections to Nomad agents among the requests of a process. It chooses
-// the connection for each request, and leaves the HTTP protocol to net/http.
+// Package agentconn shares connections to Nomad agents among the requests of one Client and its
+// copies. It chooses the connection for each request, and leaves the HTTP protocol to net/http.
 //
 // An agent accepts 100 connections per client IP, shared by all programs on that machine. At that
 // limit the agent is "full" and refuses new connections: it answers the first few with a raw 429
 // response, and closes the rest without sending anything. The pool therefore follows these rules
 // for each agent:
 //
-//   - A process opens up to 16 connections as it needs them. It opens more, up to the limit passed
+//   - A Pool opens up to 16 connections as it needs them. It opens more, up to the limit passed
 //     to New, only if the agent takes over 5 ms to respond. Each connection occupies a "slot" of
 //     this limit. It gives the slot up when its request has run for 0.4 s, so that slow requests do
 //     not hold up quick ones.
