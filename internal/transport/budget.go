@@ -56,18 +56,13 @@ func budgetOf(req *request) budgetKey {
 // isMostlyUnspent reports whether more than half of the request's retry budget is left. Only failed
 // retries spend the budget, so few have failed recently, and the retries that have reserved the
 // rest are probably just slow.
-func (b *budgets) isMostlyUnspent(req *request) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.left(budgetOf(req)) > budgetSize/2
-}
+func (b *budgets) isMostlyUnspent(req *request) bool { return b.remaining(req) > budgetSize/2 }
 
-// whenFull returns the time at which the request's budget will be full again. That time moves ahead
-// whenever a retry fails.
-func (b *budgets) whenFull(req *request) time.Time {
+// remaining returns how many more failed retries the request's budget allows.
+func (b *budgets) remaining(req *request) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.fullAt[budgetOf(req)]
+	return b.left(budgetOf(req))
 }
 
 // reserve sets aside one retry of the request's budget. Without reservations, every call in a burst
@@ -181,13 +176,17 @@ func (s *retrier) canAffordRetry(ctx context.Context) bool {
 // Once the call has waited for budgetWait, it goes ahead without a reservation if more than half of
 // the budget is unspent. Otherwise it keeps waiting only if it may wait for the cluster to recover,
 // has not been rate limited, and sees no overload, in which waiting calls would pile up until they
-// time out. The sign of an overload is that other retries fail while the call waits, although no
-// outage or election explains that.
+// time out. It is an overload if at least as many retries have failed during the wait as the budget
+// has left, and no outage or election explains that.
 func (s *retrier) awaitBudget(ctx context.Context) bool {
 	mayKeepWaiting := s.waitsForCluster() && !errors.Is(s.outcome.err, ErrTooManyRequests)
-	fullAt := s.budgets.whenFull(s.request)
+	began := time.Now()
+	leftAtStart := s.budgets.remaining(s.request)
 	isOverloaded := func() bool {
-		return s.budgets.whenFull(s.request).After(fullAt) && !s.monitor.hasRecovered(s.request)
+		left := s.budgets.remaining(s.request)
+		regained := int(time.Since(began) / time.Second)
+		failed := leftAtStart + regained - left
+		return failed >= left && !s.monitor.hasRecovered(s.request)
 	}
 	for ctx.Err() == nil {
 		var isEmpty bool

@@ -310,19 +310,20 @@ func TestFullAgentDoesNotBypassBudget(t *testing.T) {
 }
 
 // A short failure that no probe has seen has spent most of the budget. Afterwards, blocking queries
-// reserve the rest for a second each. None of them fails, so the others wait for their turn.
+// reserve the rest for a second each. Only one of them fails, so the others wait for their turn.
 func TestCallsWaitForBudgetAfterFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agent := nomadtest.New(t, nomadtest.MaxConns(0)).Agent("server-1")
 		client := agent.Client()
 		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
-		const queries = 50
-		agent.Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"), nomadtest.Times(24*(1+nomad.DefaultRetries)+queries))
+		const queries = 80
+		agent.Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"), nomadtest.Times(20*(1+nomad.DefaultRetries)+queries))
 		var calls sync.WaitGroup
-		for range 24 { // Together they spend 96 of the 100 retries.
+		for range 20 { // Together they spend 80 of the 100 retries.
 			calls.Go(func() { assert.Error(t, getPath(t.Context(), client, "/v1/jobs")) })
 		}
 		calls.Wait()
+		time.AfterFunc(time.Second, func() { agent.Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"), nomadtest.Times(1)) })
 		for range queries {
 			calls.Go(func() {
 				query := url.Values{"index": {"9999"}, "wait": {"20s"}}
