@@ -39,8 +39,8 @@ var (
 
 	// ErrInvalidToken reports an ACL token that is malformed or expired. It is also an
 	// [ErrPermissionDenied]. An unknown token is an ErrInvalidToken before Nomad 1.11.1, and only
-	// an [ErrPermissionDenied] since then. The same two errors report a workload identity that has
-	// expired or whose task has ended, depending on whether the agent gives the reason.
+	// an [ErrPermissionDenied] since then. A workload identity that has expired, or whose task has
+	// ended, is an ErrInvalidToken too, unless the agent refuses it with status 403.
 	ErrInvalidToken = transport.ErrInvalidToken
 
 	// ErrNotFound reports that the agent does not know the node, server, region or profile. For

@@ -17,8 +17,7 @@ var (
 
 	// These patterns match the lowercased messages for an invalid token and for an unknown server
 	// or node. The status and the wording vary with the endpoint and the version of Nomad.
-	invalidToken = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token|` +
-		`^(rpc error: )*(` + refusedIdentity + `)$`)
+	invalidToken  = regexp.MustCompile(`acl token (not found|expired|lookup failed)|invalid workload identity|failed to (resolve acl|parse signed|verify) token`)
 	unknownTarget = regexp.MustCompile(`^(rpc error: )*unknown (nomad server |node "|node [0-9a-f-]{36}$|node$)`)
 
 	// lostConnection matches the messages of an agent that has lost its connection to another
@@ -70,10 +69,6 @@ func cutNote(body string) (message, note string) {
 // taskAPIFailure is the lowercased message that the task API returns whenever it cannot verify a
 // token with the leader.
 const taskAPIFailure = "server error authenticating request"
-
-// refusedIdentity is a pattern for a server's reasons to refuse a workload identity. A client agent
-// passes them on without saying that they are about the token.
-const refusedIdentity = `allocation is terminal|allocation does not exist|invalid (claims|signature): .*`
 
 // taskAPINeedsToken is the hint for the response of the task API to a request without a token.
 const taskAPINeedsToken = "the task API requires a token, such as the workload identity in NOMAD_TOKEN"
@@ -248,6 +243,8 @@ func (ep *Endpoint) Classify(status int, text string) (kinds []error, hint strin
 		return means("the ACL token is unknown", ErrInvalidToken, ErrPermissionDenied, ErrNotFound)
 	case status != http.StatusNotFound && invalidToken.MatchString(text):
 		return means("the ACL token is malformed, expired or unknown", ErrInvalidToken, ErrPermissionDenied)
+	case status == http.StatusInternalServerError && refusedIdentity.MatchString(text):
+		return means("the workload identity is not valid, or its task has ended", ErrInvalidToken, ErrPermissionDenied)
 	case status == http.StatusUnauthorized && text == "unauthorized":
 		return means(taskAPINeedsToken, ErrPermissionDenied)
 	case status == http.StatusUnauthorized:

@@ -63,6 +63,7 @@ func TestMeanings(t *testing.T) {
 		{404, "<html>nothing here</html>", "ErrNotFound"},
 		{400, "Server only endpoint", "ErrServerOnly"},
 		{400, "missing something", "ErrInvalidArgument"},
+		{401, "invalid signature: a proxy does not know this key", "ErrPermissionDenied"},
 		{429, "", "ErrTooManyRequests"},
 		{500, "", ""},
 		{503, "", ""},

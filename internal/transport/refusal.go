@@ -37,6 +37,13 @@ var (
 		`current job has version \d+; enforcing version.*`,
 	)
 
+	// refusedIdentity matches a server's reasons to refuse a workload identity. A client agent passes
+	// them on without saying that they are about the token.
+	refusedIdentity = refusalPattern(
+		`allocation (is terminal|does not exist)`,
+		`invalid (claims|signature): .*`,
+	)
+
 	otherRefusal = refusalPattern(
 		// The request did not reach the server or the leader that would have carried it out.
 		`no (cluster leader|leader|servers|path to region)`,
@@ -47,7 +54,6 @@ var (
 		// The token could not be checked, or was refused.
 		taskAPIFailure,
 		`(?-i:Permission denied)`,
-		refusedIdentity,
 		`acl token (not found|expired)( or invalid workload identity: .*)?`,
 		`(could not resolve user: )?(acl token lookup failed|failed to (resolve acl|parse signed|verify) token): .*`,
 
@@ -90,7 +96,7 @@ func refusalPattern(messages ...string) *regexp.Regexp {
 
 // isRefusalMessage reports whether a message proves that Nomad has not carried out a request.
 func isRefusalMessage(message string) bool {
-	for _, pattern := range []*regexp.Regexp{otherRefusal, invalidWrite, missingObject, conflict} {
+	for _, pattern := range []*regexp.Regexp{otherRefusal, invalidWrite, missingObject, conflict, refusedIdentity} {
 		if pattern.MatchString(message) {
 			return true
 		}
