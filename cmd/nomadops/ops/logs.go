@@ -112,7 +112,7 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 	// Unlike conn.warmUp, this limit also applies without a token, because a server that has just
 	// started does not know the anonymous policy either.
 	logWarmUp := min(acltoken.WarmUp, conn.timeout)
-	explainDelay := warmUpNote(out, logWarmUp)
+	explainDelay := warmUpNote(conn, out, logWarmUp)
 	routes, err := retryRefused(ctx, conn.warmUp, explainDelay, func() ([]route, error) { return logRoutes(ctx, opts, conn) })
 	if err != nil {
 		return err

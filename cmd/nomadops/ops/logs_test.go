@@ -306,6 +306,7 @@ func TestRefusedLogs(t *testing.T) {
 		second.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("monitor"), nomadtest.For(4*time.Second))
 		got = follow(t, func() { time.Sleep(time.Second); second.Log("info", "nomad", "it began") }, "nomadops", "logs", "-address", addresses(cluster))
 		assert.Zero(t, got.code, got.log)
+		matches(t, got.log, "the request without an ACL token was refused; retrying for up to 10s")
 		matches(t, got.out, "it began$")
 	})
 }

@@ -17,14 +17,18 @@ const refusalInterval = 500 * time.Millisecond
 // A subcommand uses it for the steps that end it if the token is refused. Such a step must be safe to
 // repeat, so it must not read the operator's input, open a file or print a result.
 func warmUp[T any](ctx context.Context, conn *connection, out *printer, step func() (T, error)) (T, error) {
-	return retryRefused(ctx, conn.warmUp, warmUpNote(out, conn.warmUp), step)
+	return retryRefused(ctx, conn.warmUp, warmUpNote(conn, out, conn.warmUp), step)
 }
 
 // warmUpNote returns a function that tells the operator that a refused token is being retried for up
 // to limit. Only its first call prints anything.
-func warmUpNote(out *printer, limit time.Duration) func() {
+func warmUpNote(conn *connection, out *printer, limit time.Duration) func() {
+	refused := "the ACL token"
+	if conn.token == "" {
+		refused = "the request without an ACL token"
+	}
 	return sync.OnceFunc(func() {
-		out.note("the ACL token was refused; retrying for up to %v, in case the server has just started", limit)
+		out.note("%s was refused; retrying for up to %v, in case the server has just started", refused, limit)
 	})
 }
 
