@@ -7,10 +7,9 @@
 //	go run ./internal/test/compare -run ForceLeave main  # only the rows whose names match
 //
 // It builds package table of the work tree with both versions, and prints the rows in which they
-// differ. Changes for the worse are in capitals. A commit must have the options and the features of
-// nomadtest that the table uses.
-//
-// The exit code is 1 if a row is worse, and 2 if the versions could not be compared.
+// differ. A row is named after its set-up, situation and calls, as in "three servers / leader is down
+// / 200 × read". Changes for the worse are in capitals, and make the command fail. A commit must have
+// the options and the features of nomadtest that the table uses.
 package main
 
 import (
@@ -100,7 +99,7 @@ func compare(ctx context.Context, out io.Writer, before, after recorder, pattern
 		pattern = matchExactly(names)
 	}
 	if len(all) == 0 {
-		return false, fmt.Errorf("-run: no row matches %q", pattern)
+		return false, fmt.Errorf("-run: no row matches %q: rows have names such as %q", pattern, "one server / healthy / 1 × Self")
 	}
 
 	worse := 0

@@ -67,7 +67,7 @@ func replay(edit func(run int, row *table.Row)) recorder {
 	run := 0
 	return func(_ context.Context, pattern string) (rows []table.Row, _ error) {
 		run++
-		for _, name := range []string{"a | always", "a | by chance", "a | never"} {
+		for _, name := range []string{"a / always", "a / by chance", "a / never"} {
 			if regexp.MustCompile(pattern).MatchString(name) {
 				rows = append(rows, rowWith(name, func(row *table.Row) { edit(run, row) }))
 			}
@@ -79,7 +79,7 @@ func replay(edit func(run int, row *table.Row)) recorder {
 func TestCompare(t *testing.T) {
 	same := func(int, *table.Row) {}
 	regressed := func(run int, row *table.Row) {
-		if row.Name == "a | always" || row.Name == "a | by chance" && run < runs {
+		if row.Name == "a / always" || row.Name == "a / by chance" && run < runs {
 			slower(row)
 		}
 	}
@@ -87,7 +87,7 @@ func TestCompare(t *testing.T) {
 	isWorse, err := compare(t.Context(), &out, replay(same), replay(regressed), "")
 	require.NoError(t, err)
 	assert.True(t, isWorse)
-	assert.Equal(t, `a | always: SLOWER
+	assert.Equal(t, `a / always: SLOWER
     before: 50 Unavailable, 50 ok; median 2.0 s, longest 4.0 s; 100 requests, 10 probes
     after:  50 Unavailable, 50 ok; median 30.0 s, longest 4.0 s; 100 requests, 10 probes
 1 of 3 rows differ, 1 of them for the worse
@@ -98,7 +98,7 @@ func TestCompare(t *testing.T) {
 	assert.False(t, isWorse, "an improvement")
 
 	_, err = compare(t.Context(), io.Discard, replay(same), replay(same), "typo")
-	assert.EqualError(t, err, `-run: no row matches "typo"`)
+	assert.ErrorContains(t, err, `-run: no row matches "typo"`)
 
 	broken := func(context.Context, string) ([]table.Row, error) { return nil, errors.New("it panicked") }
 	_, err = compare(t.Context(), io.Discard, replay(same), broken, "")

@@ -25,7 +25,7 @@ type combination struct {
 }
 
 func (c combination) String() string {
-	return fmt.Sprintf("%s | %s | %d × %s", c.setup, c.situation, c.count, c.call)
+	return fmt.Sprintf("%s / %s / %d × %s", c.setup, c.situation, c.count, c.call)
 }
 
 func namesOf[T any](parts map[string]T) []string { return slices.Sorted(maps.Keys(parts)) }
