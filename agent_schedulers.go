@@ -129,7 +129,8 @@ var updateSchedulerConfigEndpoint = &endpoint{name: "UpdateSchedulerConfig", met
 // Nomad may ignore a change to EnabledSchedulers if NumSchedulers stays the same. In that case the
 // error is ErrNotApplied.
 //
-// The call goes to the first server among the Client's addresses, and does not fail over.
+// The call goes to the first server among the Client's addresses, and does not fail over. If you gave
+// no server's address, it goes to any discovered server that can be reached, so check ServerID.
 //
 // It requires a server (ErrServerOnly) and the ACL capability agent:write.
 //

@@ -108,9 +108,8 @@ func hasWaited(err error) bool {
 // waitsForCluster reports whether the request waits for an outage to end instead of failing. A
 // request that may go to only one agent normally does not wait. The exception is a request about
 // the agent itself when WithWaitForReady is set, because programs use that option to wait for their
-// agent to start. Such a request still waits only for the cluster and not for its own agent, and its
-// failures do not make the monitor suspect an outage. So once the Client has reached the region, it
-// waits only if other requests have failed too.
+// agent to start. That works only until the Client has reached the region once. Afterwards such a
+// request waits only while the whole region has an outage, and not for a restart of its own agent.
 func (s *retrier) waitsForCluster() bool {
 	req := s.request
 	return (req.pinned == nil || req.isAboutOneAgent && req.config.WaitForReady) && s.monitor.mayWait(req)
