@@ -6,7 +6,7 @@ require (
 	github.com/gorilla/websocket v1.5.0
 	github.com/hashicorp/go-cleanhttp v0.5.2
 	github.com/hashicorp/nomad/api v0.0.0-20230619092614-e29ad68c588d
-	github.com/nomad-go/nomad v0.0.0-20261226173805-ff1b10c97bd0
+	github.com/nomad-go/nomad v0.0.0-20261226214137-55657582408c
 )
 
 require (
