@@ -47,7 +47,8 @@ func TestRefusalsOfRealServers(t *testing.T) {
 	require.NoError(t, err)
 	defer atLeader.Close()
 	write := func(client *nomad.Client, path string, body object) error {
-		_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: path, Body: body}, nil)
+		// Most endpoints accept PUT too, but that for a node's metadata does not.
+		_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPost, Path: path, Body: body}, nil)
 		return err
 	}
 	lastIndex := func() string {
