@@ -268,6 +268,37 @@ func TestDiscoveryOfPort(t *testing.T) {
 	})
 }
 
+// The agents of nomadtest share one IP address, as do several servers on a laptop. Discovery finds
+// no other agent there, but calls must work at the given address.
+func TestDiscoveryWithSharedIPAddress(t *testing.T) {
+	for _, first := range []string{"server-1", "server-3", "client-1"} {
+		for _, port := range []int{0, 4646} {
+			t.Run(fmt.Sprint(first, " with port ", port), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+					client := cluster.Client(first, nomad.WithDiscovery(port))
+					for range 3 {
+						began := time.Now()
+						require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+						assert.Zero(t, time.Since(began))
+						time.Sleep(15 * time.Second) // The next call probes the agent again.
+					}
+				})
+			})
+		}
+	}
+}
+
+// Servers that share an IP address allow failover if the Client is given all their addresses.
+func TestFailoverWithSharedIPAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t, nomad.WithDiscovery(0))
+		assert.Equal(t, "server-1", nameOf(t, client))
+		cluster.Agent("server-1").Stop()
+		assert.Equal(t, "server-2", nameOf(t, client))
+	})
+}
+
 // TestDiscoveryOfCopies has copies of a Client. One for a certain agent does not move to another one.
 func TestDiscoveryOfCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
