@@ -285,27 +285,72 @@ func TestOverloadDoesNotPileUpCalls(t *testing.T) {
 	})
 }
 
-// The attempts at the agent in use are never sent, because it is full. Those at the others fail.
+// lostLeader is the message of a server that cannot forward a request because its leader has died.
+const lostLeader = "rpc error: failed to get conn: dial tcp 127.0.0.1:4647: connect: connection refused"
+
+// withFullAgent returns a cluster of three servers and a Client with their addresses. The Client
+// uses server-1, whose connections another program has taken. The leader is server-2.
+func withFullAgent(t *testing.T) (*nomadtest.Cluster, *nomad.Client) {
+	cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.MaxConns(2), nomadtest.Expect(3)), nomadtest.Servers(2, nomadtest.Expect(3)))
+	cluster.Agent("server-2").TakeLead()
+	client := clientOf(cluster.Agents()...)
+	require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+	time.Sleep(20 * time.Second) // The Client closes its idle connections.
+	for range 2 {
+		stream, err := cluster.Client("server-1").Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+		require.NoError(t, err)
+		t.Cleanup(func() { stream.Close() })
+	}
+	return cluster, client
+}
+
+// The attempts at the agent in use are never sent, because it is full. Those at the others fail, but
+// not as they do in an election.
 func TestFullAgentDoesNotBypassBudget(t *testing.T) {
+	for name, fault := range map[string]nomadtest.Fault{
+		"503 of a proxy": nomadtest.Status(503, ""),
+		"500 of a proxy": unmarked(500, lostLeader),
+		"503 of Nomad":   marked(503, ""),
+		"refused token":  marked(500, "ACL token not found"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, client := withFullAgent(t)
+				client, err := client.With(nomad.WithToken(nomadtest.ManagementToken))
+				require.NoError(t, err)
+				second := cluster.Agent("server-2").Inject(fault, nomadtest.On("/v1/jobs"))
+				third := cluster.Agent("server-3").Inject(fault, nomadtest.On("/v1/jobs"))
+				var calls sync.WaitGroup
+				for range 300 {
+					calls.Go(func() { assert.Error(t, getPath(t.Context(), client, "/v1/jobs")) })
+					time.Sleep(100 * time.Millisecond)
+				}
+				calls.Wait()
+				assert.Less(t, second.Hits()+third.Hits(), 300+100+40, "one request for each call, and one budget in 40 s")
+			})
+		})
+	}
+}
+
+// The agent in use is full when the leader dies, so no probe shows the election. For 4 s, the other
+// server says that it cannot reach the leader. These errors must not end a burst of calls.
+func TestBurstAtFullAgentOutlastsElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.MaxConns(2), nomadtest.Expect(3)), nomadtest.Servers(2, nomadtest.Expect(3)))
-		client := clientOf(cluster.Agents()...)
-		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
-		time.Sleep(20 * time.Second)
-		for range 2 {
-			stream, err := cluster.Client("server-1").Agent.Monitor(t.Context(), nomad.MonitorOptions{})
-			require.NoError(t, err)
-			defer stream.Close()
-		}
-		second := cluster.Agent("server-2").Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"))
-		third := cluster.Agent("server-3").Inject(nomadtest.Status(503, ""), nomadtest.On("/v1/jobs"))
+		cluster, client := withFullAgent(t)
+		cluster.Agent("server-2").Stop()
+		third := cluster.Agent("server-3").Inject(marked(500, lostLeader), nomadtest.On("/v1/jobs"), nomadtest.For(4*time.Second))
 		var calls sync.WaitGroup
-		for range 300 {
-			calls.Go(func() { assert.Error(t, getPath(t.Context(), client, "/v1/jobs")) })
-			time.Sleep(100 * time.Millisecond)
+		var failed atomic.Int32
+		for range 200 {
+			calls.Go(func() {
+				if getPath(t.Context(), client, "/v1/jobs") != nil {
+					failed.Add(1)
+				}
+			})
 		}
 		calls.Wait()
-		assert.Less(t, second.Hits()+third.Hits(), 300+100+40, "one request for each call, and one budget in 40 s")
+		assert.Zero(t, failed.Load(), "of 200 reads")
+		assert.Greater(t, third.Hits(), 100, "the failures must be enough to empty the budget")
 	})
 }
 

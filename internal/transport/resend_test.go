@@ -30,6 +30,15 @@ func unmarked(status int, body string) nomadtest.Fault {
 	}
 }
 
+// marked returns a fault that responds with Nomad's mark, as an agent does. nomadtest.Status adds
+// the mark only to a 403 or a 404.
+func marked(status int, body string) nomadtest.Fault {
+	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+		w.Header().Set("Vary", "Accept-Encoding")
+		http.Error(w, body, status)
+	}
+}
+
 // warmedUp returns an agent, and a Client that has had a response from it.
 func warmedUp(t *testing.T) (*nomadtest.Agent, *nomad.Client) {
 	agent := nomadtest.New(t).Agent("server-1")
