@@ -234,6 +234,39 @@ func TestStrangerGetsNoHurriedCall(t *testing.T) {
 	})
 }
 
+// putStranger puts a server of another cluster at the address with number n, and returns it. The
+// test fails if that server gets a token.
+func (h *hosts) putStranger(t *testing.T, n int) *nomadtest.Agent {
+	stranger := nomadtest.New(t).Agent("server-1")
+	stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		assert.Empty(t, r.Header.Get("X-Nomad-Token"), r.URL.Path)
+		next(w, r)
+	})
+	h.put(n, stranger)
+	return stranger
+}
+
+// A call with little time fails at the agent in use, and the next discovered address belongs to a
+// stranger. The call must check that address all the same, and go on to the third server.
+func TestStrangerGetsNoHurriedFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		h := hostsOf(cluster)
+		client := h.client(t, nomad.WithToken(nomadtest.ManagementToken))
+		nameOf(t, client)
+		stranger := h.putStranger(t, 2)
+		cluster.Agent("server-1").Inject(nomadtest.Status(503, ""), nomadtest.On("members"))
+
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		members, err := client.Agent.Members(ctx)
+		require.NoError(t, err)
+		assert.Equal(t, "server-3", members.ServerName)
+		time.Sleep(time.Minute) // until the last probe has ended
+		assert.Empty(t, stranger.Requests())
+	})
+}
+
 // TestDiscoveryOfSlowServers has servers that take two seconds for everything. They can still show that they belong to the region.
 func TestDiscoveryOfSlowServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

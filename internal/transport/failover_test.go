@@ -429,6 +429,17 @@ func TestSeveralAddressesOverloaded(t *testing.T) {
 	})
 }
 
+// A read goes to the next address if the first agent answers it with 503, although the probes of
+// that agent succeed.
+func TestReadFailsOverAfter503(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, client := three(t)
+		first := cluster.Agent("server-1").Inject(nomadtest.Status(503, "overloaded"), nomadtest.On("/v1/jobs"))
+		assert.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+		assert.Equal(t, 1, first.Hits())
+	})
+}
+
 // TestSeveralAddressesRefuse has servers that do not know the token, beside one that is dead. A new token is what helps.
 func TestSeveralAddressesRefuse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

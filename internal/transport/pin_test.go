@@ -381,6 +381,50 @@ func TestAgentCallSkipsDiscoveredServer(t *testing.T) {
 	}
 }
 
+// A call with little time moves on from a client agent to a discovered address that belongs to a
+// stranger. The call must check that address all the same, and skip it.
+func TestStrangerGetsNoHurriedAgentCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		h := hostsOf(cluster)
+		client := h.client(t, nomad.WithAddress("192.0.2.4:4646"), nomad.WithToken(nomadtest.ManagementToken))
+		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+		stranger := h.putStranger(t, 1)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		config, err := client.Agent.SchedulerConfig(ctx)
+		require.NoError(t, err)
+		assert.Equal(t, "server-2.global", config.ServerID)
+		time.Sleep(time.Minute) // until the last probe has ended
+		assert.Empty(t, stranger.Requests())
+	})
+}
+
+// A discovered server that has answered is not skipped, even if its answer was a refusal.
+func TestDenialOfDiscoveredServerEndsAgentCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		client := discoverFromClientAgent(t, cluster)
+		cluster.Agent("server-1").Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("schedulers/config"))
+		assert.ErrorIs(t, errorOf(client.Agent.SchedulerConfig(t.Context())), nomad.ErrPermissionDenied)
+	})
+}
+
+// The error of a call that has skipped servers still says that the first address lacks the role.
+func TestRoleErrorSurvivesSkippedServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		client := discoverFromClientAgent(t, cluster)
+		for _, server := range cluster.Agents()[:3] {
+			server.Stop()
+		}
+		err := errorOf(client.Agent.SchedulerConfig(t.Context()))
+		assert.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.ErrorIs(t, err, nomad.ErrServerOnly)
+	})
+}
+
 // All discovered servers are down, and the first one comes back while the call still has retries.
 func TestAgentCallReturnsToSkippedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
