@@ -60,6 +60,9 @@ var situations = map[string]func(w *world){
 	"calls get 403":           func(w *world) { w.failCalls(nomadtest.Status(403, "Permission denied")) },
 	"calls get an RPC error":  func(w *world) { w.failCalls(nomadtest.Status(500, "rpc error: EOF")) },
 	"calls are reset":         func(w *world) { w.failCalls(nomadtest.Reset()) },
+	"first answers calls with 503": func(w *world) {
+		w.failCallsAtFirst(nomadtest.Status(503, "overloaded"))
+	},
 	"first is full and calls get 503": func(w *world) {
 		w.fillFirst()
 		w.failCalls(nomadtest.Status(503, "overloaded"))

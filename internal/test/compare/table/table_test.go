@@ -85,6 +85,7 @@ func TestKnownRows(t *testing.T) {
 		{"one server", "healthy", "read", 3}:                             "3 ok; median 0.0 s, longest 0.0 s; 3 requests, 0 probes",
 		{"one server", "calls take 2 s", "Members", 1}:                   "1 ok; median 2.0 s, longest 2.0 s; 1 requests, 0 probes",
 		{"three servers", "calls get 503", "write", 1}:                   "1 OutcomeUnknown+Unavailable; median 0.0 s, longest 0.0 s; 1 requests, 0 probes",
+		{"three servers", "first answers calls with 503", "read", 1}:     "1 ok; median 0.0 s, longest 0.0 s; 2 requests, 6 probes",
 		{"client agent with discovery", "healthy", "SchedulerConfig", 1}: "1 ok; median 0.0 s, longest 0.0 s; 2 requests, 2 probes",
 	} {
 		assert.Equal(t, want, c.record(t).String(), c)

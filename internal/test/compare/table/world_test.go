@@ -125,6 +125,18 @@ func (w *world) intercept(res http.ResponseWriter, req *http.Request, next http.
 // failCalls applies a fault to the requests of calls at every agent. Probes still succeed.
 func (w *world) failCalls(fault nomadtest.Fault) { w.fault.Store(&fault) }
 
+// failCallsAtFirst applies a fault to the requests of calls at the first address only. Probes still
+// succeed. The fault runs after intercept, which has counted the request.
+func (w *world) failCallsAtFirst(fault nomadtest.Fault) {
+	w.first.Inject(func(res http.ResponseWriter, req *http.Request, next http.HandlerFunc) {
+		if req.Header.Get(callHeader) == "" {
+			next(res, req)
+			return
+		}
+		fault(res, req, next)
+	})
+}
+
 // fillFirst lets another program take all connections of the first address.
 func (w *world) fillFirst() {
 	other := w.first.Client()
