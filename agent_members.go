@@ -208,7 +208,7 @@ var fastTagDecoding = jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(lenient.D
 // agent asks a server.
 //
 // Failed servers stay in the list for 72 hours, and servers that have left for 24 hours. Before
-// Nomad 2.0, Autopilot marks a failed server as left within seconds.
+// Nomad 2.0, Autopilot usually marks a failed server as left within seconds.
 //
 // The call goes to the agent in use, and fails over to another one.
 //

@@ -39,8 +39,11 @@ var (
 
 	// ErrInvalidToken reports an ACL token that is malformed or expired. It is also an
 	// [ErrPermissionDenied]. An unknown token is an ErrInvalidToken before Nomad 1.11.1, and only
-	// an [ErrPermissionDenied] since then. A workload identity that has expired, or whose task has
-	// ended, is an ErrInvalidToken too, unless the agent refuses it with status 403.
+	// an [ErrPermissionDenied] since then.
+	//
+	// A workload identity that has expired, or whose allocation has ended, is only sometimes an
+	// ErrInvalidToken, so test for [ErrPermissionDenied]. Over the socket of the task API, an ended
+	// allocation is an [ErrUnavailable].
 	ErrInvalidToken = transport.ErrInvalidToken
 
 	// ErrNotFound reports that the agent does not know the node, server, region or profile. For
@@ -74,7 +77,7 @@ var (
 
 	// ErrUnsupported reports that the agent's version or edition of Nomad cannot do what was
 	// requested, or that the request must go to a different agent, as for the stored log of another
-	// server.
+	// server. It can also mean that a proxy has changed the path.
 	ErrUnsupported = transport.ErrUnsupported
 
 	// ErrUnhealthy reports that an agent considers itself unhealthy, or that Autopilot considers

@@ -98,8 +98,8 @@ func (e MemberEvent) MarshalJSON() ([]byte, error) {
 //
 // Nomad's servers take most of a minute to notice that another one has crashed, so a short restart
 // is not reported, and the failures that cost a region its quorum are reported late. Use Health to
-// notice a loss of quorum sooner. Before Nomad 2.0 the leader marks a server as left within 10 s
-// after its failure was noticed, so a crash can be reported as Left, without Failed.
+// notice a loss of quorum sooner. Before Nomad 2.0 the leader usually marks a server as left within
+// 10 s after its failure was noticed, so a crash can be reported as Left, without Failed.
 //
 // A server that is cut off from the others lists them as failed, one after the other. A Client with
 // several addresses stops using such a server before that happens. With a single address, ask

@@ -12,7 +12,8 @@ import (
 )
 
 // WarmUp is how long a server that has just started can refuse valid ACL tokens, because it knows
-// them only after it has replayed its Raft log.
+// them only after it has replayed its Raft log. In a region without a leader, the server can refuse
+// a recent token for longer, until there is a leader again.
 const WarmUp = 10 * time.Second
 
 // IsUnknown reports whether the region of a client was seen not to know the client's token. It is for a token that has node:read where it is known.

@@ -102,6 +102,9 @@ func TestIdentityAtClientAgent(t *testing.T) {
 		err := client.Agent.UpdateServers(t.Context(), "10.0.0.1:4647")
 		assert.Equal(t, isRefused, errors.Is(err, nomad.ErrInvalidToken), message)
 		assert.Equal(t, !isRefused, errors.Is(err, nomad.ErrOutcomeUnknown), message)
+		if isRefused {
+			assert.ErrorContains(t, err, "the workload identity is not valid, or its allocation has ended")
+		}
 	}
 }
 
