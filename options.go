@@ -193,7 +193,9 @@ func WithAddresses(addresses ...string) Option {
 //
 // The Client sends its token to hosts that an agent names, so use https unless you trust the
 // network. A discovered server gets the token, the password and the headers of [WithHeader] only
-// after it has shown that it belongs to the region.
+// after it has shown that it belongs to the region. If the region has fewer than three servers, or
+// they all share one IP address, a server of another cluster can pass that check if it has the Raft
+// address of one of them.
 //
 // The list of servers is refreshed every 10 s while there are requests. If a program can be idle
 // while all servers are replaced, give it an address that stays valid, such as a DNS name or the
