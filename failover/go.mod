@@ -6,7 +6,7 @@ require (
 	github.com/gorilla/websocket v1.5.0
 	github.com/hashicorp/go-cleanhttp v0.5.2
 	github.com/hashicorp/nomad/api v0.0.0-20230619092614-e29ad68c588d
-	github.com/nomad-go/nomad v0.0.0-20261226214137-55657582408c
+	github.com/nomad-go/nomad v0.0.0-20261227051513-30542d421119
 )
 
 require (
