@@ -232,7 +232,9 @@ func TestMetricsOfFailures(t *testing.T) {
 			has(t, scrape("-timeout", limit), map[string]float64{`nomad_server_up` + third: 0, `nomad_region_leaders{region="global"}`: 1,
 				`nomad_region_nodes_down{region="global"}`: 0, `nomad_exporter_errors_total{part="autopilot"}`: 0})
 		}
-		has(t, scrape("-timeout", "500ms"), map[string]float64{`nomad_region_failure_tolerance{region="global"}`: 0})
+		// Three reports of the leader would show that server-3 still works in Raft. This timeout allows
+		// one, or two if a request that starts at the deadline is still answered.
+		has(t, scrape("-timeout", "300ms"), map[string]float64{`nomad_region_failure_tolerance{region="global"}`: 0})
 		hangs.Remove()
 
 		cluster.Agent("server-3").Leave()
