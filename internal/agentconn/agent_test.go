@@ -112,6 +112,7 @@ func serve(t *testing.T, a *agent, handle http.HandlerFunc) *agent {
 	}()
 	t.Cleanup(func() {
 		server.Close()
+		listener.Close() // The server closes it only if Serve has already started.
 		memnet.Release(address)
 		time.Sleep(time.Minute) // until its handlers have ended
 	})

@@ -13,18 +13,21 @@ import (
 	"github.com/nomad-go/nomad/internal/memnet"
 )
 
+// bubbleAddress is the address of the agent that InBubble starts.
+const bubbleAddress = "127.0.0.1:46467"
+
 // InBubble runs a test in a synctest bubble with an agent in memory, so that waits take no time.
 func InBubble(t *testing.T, name string, agent http.Handler, test func(*testing.T, *nomad.Client)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			const address = "127.0.0.1:46467"
-			listener, err := memnet.Listen("tcp", address)
+			listener, err := memnet.Listen("tcp", bubbleAddress)
 			require.NoError(t, err)
-			defer memnet.Release(address)
+			defer memnet.Release(bubbleAddress)
+			defer listener.Close() // The server closes it only if Serve has already started.
 			server := &http.Server{Handler: agent}
 			go server.Serve(listener)
 			defer server.Close()
-			client, err := nomad.NewClient(nomad.WithAddress("http://" + address))
+			client, err := nomad.NewClient(nomad.WithAddress("http://" + bubbleAddress))
 			require.NoError(t, err)
 			defer client.Close()
 			test(t, client)
