@@ -70,3 +70,26 @@ func TestOutageOfFake(t *testing.T) {
 		assert.Equal(t, "PUT /v1/job/web,"+strings.Repeat("GET /v1/jobs,", 5)+"PUT /v1/job/web", strings.Join(paths, ","))
 	})
 }
+
+// TestCloseOfFakeStream has a fake transport whose body ignores the context. Closing the stream must
+// wait neither for the Read in progress nor for a timer.
+func TestCloseOfFakeStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fake := roundTripFunc(func(*http.Request) (*http.Response, error) {
+			body, writer := io.Pipe()
+			go io.WriteString(writer, "{}\n")
+			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: -1, Body: body}, nil
+		})
+		client := testkit.NewClient(t, nomad.WithHTTPClient(&http.Client{Transport: fake}))
+		stream, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+		require.NoError(t, err)
+		readErr := make(chan error)
+		go func() { readErr <- errorOf(io.ReadAll(stream)) }()
+		synctest.Wait()
+
+		began := time.Now()
+		require.NoError(t, stream.Close())
+		assert.ErrorIs(t, <-readErr, nomad.ErrClosed)
+		assert.Zero(t, time.Since(began))
+	})
+}
