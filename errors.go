@@ -39,7 +39,8 @@ var (
 
 	// ErrInvalidToken reports an ACL token that is malformed or expired. It is also an
 	// [ErrPermissionDenied]. An unknown token is an ErrInvalidToken before Nomad 1.11.1, and only
-	// an [ErrPermissionDenied] since then.
+	// an [ErrPermissionDenied] since then. If Nomad gives no reason, as for [Agent.Members], an
+	// expired token is only an [ErrPermissionDenied].
 	//
 	// A workload identity that has expired, or whose allocation has ended, is only sometimes an
 	// ErrInvalidToken, so test for [ErrPermissionDenied]. Over the socket of the task API, an ended

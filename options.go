@@ -540,7 +540,8 @@ func WithCompression(enabled bool) Option {
 // A write that is not idempotent is sent again only if the agent cannot have acted on it, or if it
 // dispatches a job with an idempotency_token. With [WithAddresses], a request counts as failed only
 // after the other agents have failed too. After 100 failed retries with the same token, region and
-// kind of resource, the Client allows only one such retry per second.
+// kind of resource, the Client allows only one such retry per second, unless the agent in use is at
+// its connection limit and Nomad reports temporary failures at the others.
 func WithRetries(n int) Option {
 	return func(s *settings) error {
 		if n < 0 {
