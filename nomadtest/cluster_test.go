@@ -27,6 +27,9 @@ import (
 func everything() bool { return os.Getenv("NOMAD_TEST_ALL") != "" }
 
 func TestMain(m *testing.M) {
+	if url := os.Getenv(fakeBinaryVariable); url != "" {
+		runFakeBinary(url)
+	}
 	flag.Set("test.parallel", "16") // most tests wait; the flag -parallel overrides it
 	goleak.VerifyTestMain(patient{m})
 }
