@@ -198,6 +198,9 @@ func (e APIError) MarshalJSON() ([]byte, error) {
 //
 // The result is an [ErrOutcomeUnknown] unless err proves that nothing was done. Classify cannot see
 // which call has failed, so ignore ErrOutcomeUnknown if the call was a read.
+//
+// If another call's error has canceled a write, as in an errgroup, treat the write's outcome as
+// unknown. In rare cases, Classify takes that error for the write's own.
 func Classify(err error) error {
 	if err == nil || errors.As(err, new(*argumentError)) || errors.As(err, new(*APIError)) {
 		return err
