@@ -1,6 +1,7 @@
 package survey_test
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -258,4 +259,18 @@ func TestNewLeader(t *testing.T) {
 			assert.EqualError(t, survey.MayStop(t.Context(), cluster.Client(name), "global"), "region global: a leader was just elected, and has no health report yet")
 		}
 	})
+}
+
+// TestMayStopWithSlowAgent checks that an agent which is too slow for the timeout of the leader's
+// report counts as a temporary failure.
+func TestMayStopWithSlowAgent(t *testing.T) {
+	for _, delay := range []time.Duration{2 * time.Second, 5 * time.Second, 20 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
+			agent.Inject(nomadtest.Delay(delay))
+			err := survey.MayStop(t.Context(), agent.Client(), "global")
+			assert.ErrorIs(t, err, nomad.ErrUnavailable, "with a delay of %v", delay)
+			assert.ErrorIs(t, err, context.DeadlineExceeded, "with a delay of %v", delay)
+		})
+	}
 }
