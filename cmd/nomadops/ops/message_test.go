@@ -115,3 +115,23 @@ func TestWrappedErrors(t *testing.T) {
 	assert.Equal(t, "region eu: "+agent.URL()+": broken: try again", explain(err))
 	assert.Equal(t, "region eu: broken: try again", explainBriefly(err))
 }
+
+// TestProxyIsDown checks that the message blames the proxy and not the agent. The command runs in a
+// process of its own, because net/http reads the proxy variables only once.
+func TestProxyIsDown(t *testing.T) {
+	for _, proxyScheme := range []string{"http", "socks5"} {
+		for _, address := range []string{"http://a.test:4646", "https://a.test:4646"} {
+			t.Run(proxyScheme+" proxy for "+address, func(t *testing.T) {
+				proxyHost := strings.TrimPrefix(refusingAddress(t), "http://")
+				proxy := proxyScheme + "://ops:hunter2@" + proxyHost
+				cmd := process(t, "nomadops", "status", "-address", address)
+				cmd.Env = append(cmd.Env, "HTTP_PROXY="+proxy, "HTTPS_PROXY="+proxy, "NO_PROXY=", "no_proxy=")
+				output, err := cmd.CombinedOutput()
+				assert.Error(t, err)
+				assert.Contains(t, string(output), "cannot connect to the proxy in HTTP_PROXY or HTTPS_PROXY")
+				assert.Contains(t, string(output), proxyHost)
+				assert.NotContains(t, string(output), "hunter2")
+			})
+		}
+	}
+}
