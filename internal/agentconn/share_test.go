@@ -32,8 +32,8 @@ func TestFewConnections(t *testing.T) {
 		{16, 50, ms, 2, 16},
 		{256, 10, ms, 8, 20},
 		{10_000, 1, ms, 8, 20},
-		{256, 10, 100 * ms, 60, 66}, // the agent may see the end of one after the beginning of the next
-		{1000, 3, 100 * ms, 60, 66},
+		{256, 10, 100 * ms, 60, 64},
+		{1000, 3, 100 * ms, 60, 64},
 	} {
 		name := fmt.Sprintf("%d goroutines and an agent that responds after %v: no call fails, and there are %d to %d connections",
 			test.goroutines, test.takes, test.least, test.most)
@@ -42,6 +42,9 @@ func TestFewConnections(t *testing.T) {
 		}
 		inBubble(t, name, func(t *testing.T) {
 			agent := serve(t, &agent{limit: 100}, answersAfter(test.takes))
+			// Without a delay, the agent can accept a connection before it notices that the one
+			// which it replaces has been closed, and would count both.
+			delayConnections(t, time.Nanosecond)
 			client := connect(t)
 			inParallel(test.goroutines, func(int) {
 				for range test.calls {
