@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/transport"
 )
 
 // probeGivenAgents concurrently asks the agents that the caller gave to Look. Once one of them has
@@ -31,8 +32,12 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 	var probes, timer sync.WaitGroup
 	startGracePeriod := sync.OnceFunc(func() {
 		timer.Go(func() {
-			sleep(probeCtx, s.gracePeriod())
-			cancel(context.DeadlineExceeded)
+			// The requests are already running, so they cannot be given a deadline. They are canceled
+			// with the cause of one instead, which makes them fail as after a timeout of the Client.
+			graceCtx, stop := transport.WithTimeout(probeCtx, s.gracePeriod())
+			defer stop()
+			<-graceCtx.Done()
+			cancel(context.Cause(graceCtx))
 		})
 	})
 	given := make([]observation, len(clients))

@@ -263,9 +263,6 @@ func WithRegions(names ...string) Option {
 // WithPatience limits how long Look polls the reports of a leader. Anything that the reports have not shown by then is unknown. The default
 // is DefaultPatience. Run and Nodes do not accept this option.
 //
-// With 3 s or less, the error for a slow agent may match only context.DeadlineExceeded, and not
-// nomad.ErrUnavailable.
-//
 // With 0 the leaders are not asked at all, which suits a program that only wants to know which servers respond, and at which addresses.
 func WithPatience(d time.Duration) Option {
 	return Option{func(s *settings) error {

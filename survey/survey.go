@@ -22,6 +22,10 @@
 //
 // Servers learn of a change one after the other, so their views can differ for a few seconds. If the views stay different, the servers
 // cannot gossip with each other, for example because of a network partition.
+//
+// A request that exceeds a timeout of this package fails like one that exceeds the Client's timeout.
+// Its error matches [nomad.ErrUnavailable] and [context.DeadlineExceeded], and also
+// [nomad.ErrTooManyRequests] if the request was waiting for an agent at its connection limit.
 package survey
 
 import (

@@ -128,7 +128,10 @@ func (c *cause) Is(target error) bool {
 }
 
 // WithTimeout is like context.WithTimeout, but for this library's own timeouts. When the timeout
-// expires, the context's cause matches ErrUnavailable.
+// expires, the context's cause matches ErrUnavailable and context.DeadlineExceeded. The pool needs
+// the second match to report that a request was waiting for a full agent.
+//
+// Packages watch and survey use it too, for the deadlines whose errors reach their callers.
 func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, limit, &cause{context.DeadlineExceeded, limit})
 }

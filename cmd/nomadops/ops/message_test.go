@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -133,5 +134,19 @@ func TestProxyIsDown(t *testing.T) {
 				assert.NotContains(t, string(output), "hunter2")
 			})
 		}
+	}
+}
+
+// TestAgentBecomesFull checks that an agent which reaches its connection limit during a check is
+// reported as full, and not merely as slow.
+func TestAgentBecomesFull(t *testing.T) {
+	for _, subcommand := range []string{"status", "diff"} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
+			time.AfterFunc(450*time.Millisecond, func() { agent.Inject(testkit.RefuseConnection) })
+			got := run(t, agent, subcommand)
+			assert.Equal(t, 1, got.code, subcommand)
+			matches(t, got.out, "when asked through server-1.global: .*too many requests")
+		})
 	}
 }

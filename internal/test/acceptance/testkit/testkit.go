@@ -25,6 +25,18 @@ import (
 // Refusal is the body of the 429 that an agent sends on connections beyond its limit.
 const Refusal = "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
 
+// RefuseConnection is a fault for an agent of nomadtest. It responds as an agent at its connection
+// limit does, and closes the connection.
+func RefuseConnection(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		panic(err)
+	}
+	defer conn.Close()
+	fmt.Fprintf(conn, "HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\n"+
+		"Content-Length: %d\r\nConnection: close\r\n\r\n%s", len(Refusal), Refusal)
+}
+
 // NewClient returns a client that is closed when the test ends.
 func NewClient(t testing.TB, opts ...nomad.Option) *nomad.Client {
 	t.Helper()
