@@ -197,9 +197,11 @@ func WithAddresses(addresses ...string) Option {
 // they all share one IP address, a server of another cluster can pass that check if it has the Raft
 // address of one of them.
 //
-// The list of servers is refreshed every 10 s while there are requests. If a program can be idle
-// while all servers are replaced, give it an address that stays valid, such as a DNS name or the
-// local agent.
+// The list of servers is refreshed every 10 s while there are requests. In a region of three or more
+// servers, a server must name another one that the Client knows, even if you gave its IP address.
+// Calls can therefore fail with [ErrUnavailable] until you restart the program, if the cluster is
+// recovered from one server with peers.json, or if all servers, or all but one, are replaced while
+// the program is idle. To avoid that, use a DNS name or the local client agent as the first address.
 func WithDiscovery(port int) Option {
 	return func(s *settings) error {
 		if port < 0 || port > math.MaxUint16 {

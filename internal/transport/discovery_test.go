@@ -437,3 +437,25 @@ func TestDiscoveryWithReopenedStream(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+// TestDiscoveryAfterIdleReplacement replaces two of three servers while the program is idle. The
+// Client cannot tell the third one from a stranger, so it must refuse it and say what helps.
+func TestDiscoveryAfterIdleReplacement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		h := hostsOf(cluster)
+		atServer := h.client(t)
+		atClientAgent := h.client(t, nomad.WithAddress("192.0.2.4:4646"))
+		require.NoError(t, errorOf(atServer.Agent.Members(t.Context())))
+		require.NoError(t, errorOf(atClientAgent.Agent.Members(t.Context())))
+		h.replace(cluster, []int{2, 3}, func() { time.Sleep(time.Minute) })
+
+		_, err := atServer.Agent.Members(t.Context())
+		require.ErrorIs(t, err, nomad.ErrUnavailable)
+		assert.ErrorContains(t, err, "192.0.2.1:4646 may belong to another cluster")
+		assert.ErrorContains(t, err, "restart the program")
+
+		assert.Equal(t, "server-1", nameOf(t, h.client(t)), "after a restart")
+		assert.NoError(t, errorOf(atClientAgent.Agent.Members(t.Context())))
+	})
+}
