@@ -2,6 +2,7 @@ package transport_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -58,6 +59,31 @@ func TestEndedContextWithOwnTransport(t *testing.T) {
 		return nil, req.Context().Err()
 	})
 	writeWithEndedContexts(t, testkit.NewClient(t, nomad.WithHTTPClient(&http.Client{Transport: own})))
+}
+
+// TestEndedContextWithCause checks that the error matches both the context's error and its cause.
+func TestEndedContextWithCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := nomadtest.New(t).Client("server-1")
+		cause := errors.New("the program is stopping")
+		canceled, cancel := context.WithCancelCause(t.Context())
+		cancel(cause)
+		expired, stop := context.WithTimeoutCause(t.Context(), 0, cause)
+		defer stop()
+		for _, ctx := range []context.Context{canceled, expired} {
+			req, err := http.NewRequestWithContext(ctx, http.MethodGet, client.Address()+"/v1/jobs", nil)
+			require.NoError(t, err)
+			for name, err := range map[string]error{
+				"Members":    errorOf(client.Agent.Members(ctx)),
+				"ForceLeave": client.Agent.ForceLeave(ctx, "gone.global"),
+				"HTTPClient": errorOf(client.HTTPClient().Do(req)),
+			} {
+				assert.ErrorIs(t, err, ctx.Err(), name)
+				assert.ErrorIs(t, err, cause, name)
+				assert.NotErrorIs(t, err, nomad.ErrUnavailable, name)
+			}
+		}
+	})
 }
 
 // TestEndedContextAfterFailover checks that the error names the agent that would have got the call.
