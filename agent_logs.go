@@ -100,6 +100,8 @@ var monitorExportEndpoint = &endpoint{name: "MonitorExport", method: http.Method
 // one particular agent, use a copy of the Client with only its address, or [OnNode].
 //
 // It requires Nomad 1.10.4 or later (ErrUnsupported) and the ACL capability agent:read.
+// ErrUnsupported is about the agent that receives the request: if a newer server forwards it to an
+// older node, the error is ErrInvalidResponse.
 //
 // Endpoint: GET /v1/agent/monitor/export
 func (a *Agent) MonitorExport(ctx context.Context, opts MonitorExportOptions) (*LogStream, error) {

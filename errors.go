@@ -79,6 +79,10 @@ var (
 	// ErrUnsupported reports that the agent's version or edition of Nomad cannot do what was
 	// requested, or that the request must go to a different agent, as for the stored log of another
 	// server. It can also mean that a proxy has changed the path.
+	//
+	// It is about the agent that receives the request. If a newer server forwards the request to a
+	// node that is too old for it, [Agent.MonitorExport] returns [ErrInvalidResponse] instead, and
+	// [Client.Do] returns a plain [APIError] with status 500.
 	ErrUnsupported = transport.ErrUnsupported
 
 	// ErrUnhealthy reports that an agent considers itself unhealthy, or that Autopilot considers
@@ -195,6 +199,8 @@ func (e APIError) MarshalJSON() ([]byte, error) {
 // The official client turns HTTP statuses into errors of its own, so [errors.Is] alone cannot tell
 // what they mean. The result has the same message as err, and wraps it. If err is nil or comes from
 // a Client, it is returned as it is.
+//
+// err must be the error of one call, so classify errors before you join them with [errors.Join].
 //
 // The result is an [ErrOutcomeUnknown] unless err proves that nothing was done. Classify cannot see
 // which call has failed, so ignore ErrOutcomeUnknown if the call was a read.
