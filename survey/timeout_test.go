@@ -50,7 +50,7 @@ func TestTimeoutOfServer(t *testing.T) {
 		// errorsWith returns the three errors in which Look reports the fault of the server.
 		errorsWith := func(t *testing.T, fault nomadtest.Fault) []error {
 			cluster := nomadtest.New(t, nomadtest.Servers(3))
-			cluster.Agent("server-3").Inject(faultAfter(test.responses, fault), nomadtest.On("members"))
+			cluster.Agent("server-3").Inject(failMembersAfter(test.responses, fault))
 			found := lookAt(t, cluster, test.given, test.opts...)
 			server := found.Regions[0].Servers[2]
 			return []error{server.NotChecked, server.Err, found.Report.Servers[2].Err}
@@ -70,11 +70,13 @@ func TestTimeoutOfServer(t *testing.T) {
 	}
 }
 
-// faultAfter returns a fault that lets n requests pass, and applies fault to all later ones.
-func faultAfter(n int, fault nomadtest.Fault) nomadtest.Fault {
+// failMembersAfter lets n requests for the members pass, and applies fault to all later ones. It closes
+// each connection after its response, because a full agent refuses only new connections.
+func failMembersAfter(n int, fault nomadtest.Fault) nomadtest.Fault {
 	var requests atomic.Int64
 	return func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
-		if requests.Add(1) <= int64(n) {
+		if r.URL.Path != "/v1/agent/members" || requests.Add(1) <= int64(n) {
+			w.Header().Set("Connection", "close")
 			respond(w, r)
 			return
 		}

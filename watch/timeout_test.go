@@ -14,9 +14,9 @@ import (
 	"github.com/nomad-go/nomad/watch"
 )
 
-// TestTimeoutAtFullAgent checks that a poll which times out while it waits for a connection says
-// that the agent is full.
-func TestTimeoutAtFullAgent(t *testing.T) {
+// TestTimeoutOfPoll checks that a poll times out with the same meaning as a call of the Client, which
+// tells a full agent from a hung one.
+func TestTimeoutOfPoll(t *testing.T) {
 	for name, firstError := range map[string]func(context.Context, *nomad.Agent) error{
 		"Members": func(ctx context.Context, agent *nomad.Agent) error {
 			for event := range watch.Members(ctx, agent, watch.Options{}) {
@@ -34,16 +34,20 @@ func TestTimeoutAtFullAgent(t *testing.T) {
 			return watch.UntilHealthy(ctx, agent)
 		},
 	} {
+		timeoutWith := func(t *testing.T, fault nomadtest.Fault) error {
+			agent := nomadtest.New(t).Agent("server-1")
+			agent.Inject(fault)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			err := firstError(ctx, agent.Client().Agent)
+			assert.ErrorIs(t, err, nomad.ErrUnavailable)
+			assert.ErrorIs(t, err, context.DeadlineExceeded)
+			return err
+		}
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				agent := nomadtest.New(t).Agent("server-1")
-				agent.Inject(testkit.RefuseConnection)
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				defer cancel()
-				err := firstError(ctx, agent.Client().Agent)
-				assert.ErrorIs(t, err, nomad.ErrUnavailable)
-				assert.ErrorIs(t, err, context.DeadlineExceeded)
-				assert.ErrorIs(t, err, nomad.ErrTooManyRequests)
+				assert.ErrorIs(t, timeoutWith(t, testkit.RefuseConnection), nomad.ErrTooManyRequests)
+				assert.NotErrorIs(t, timeoutWith(t, nomadtest.Stall()), nomad.ErrTooManyRequests)
 			})
 		})
 	}

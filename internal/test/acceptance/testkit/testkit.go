@@ -26,7 +26,8 @@ import (
 const Refusal = "Your IP is issuing too many concurrent connections, please rate limit your calls\n"
 
 // RefuseConnection is a fault for an agent of nomadtest. It responds as an agent at its connection
-// limit does, and closes the connection.
+// limit does, and closes the connection. On a connection that was used before, the Client takes that
+// for an ordinary response, because real agents refuse only new connections.
 func RefuseConnection(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
