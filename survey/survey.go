@@ -25,7 +25,9 @@
 //
 // A request that exceeds a timeout of this package fails like one that exceeds the Client's timeout.
 // Its error matches [nomad.ErrUnavailable] and [context.DeadlineExceeded], and also
-// [nomad.ErrTooManyRequests] if the request was waiting for an agent at its connection limit.
+// [nomad.ErrTooManyRequests] if the request was waiting for an agent at its connection limit. The last
+// match is missing for the requests without credentials, which verify a guessed address or ask a node
+// for its health. A reason against stopping a server can mention a timeout without wrapping its error.
 package survey
 
 import (

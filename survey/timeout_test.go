@@ -171,3 +171,49 @@ func TestDeadlineOfCaller(t *testing.T) {
 		}
 	})
 }
+
+// TestTimeoutDelaysNoWrite checks that an agent which is merely too slow for a survey does not make
+// the caller's Client suspect an outage, in which it would hold back its next write.
+func TestTimeoutDelaysNoWrite(t *testing.T) {
+	for name, test := range map[string]struct {
+		delay time.Duration
+		looks int
+		opts  []survey.Option
+
+		// hasFastAgent gives Look a second agent, whose response starts the grace period.
+		hasFastAgent bool
+	}{
+		"a little slow":       {delay: 1210 * time.Millisecond, looks: 2},
+		"very slow":           {delay: 9 * time.Second, looks: 1},
+		"with short patience": {delay: 4 * time.Second, looks: 2, opts: []survey.Option{survey.WithPatience(time.Second)}},
+		"slower than another": {delay: 4 * time.Second, looks: 2, hasFastAgent: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				client := cluster.Client("server-1")
+				_, err := client.Agent.Members(t.Context())
+				require.NoError(t, err)
+				cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
+					if r.Method == http.MethodPut {
+						respond = testkit.Responding(http.StatusOK, "application/json", `{"EvalID":"1"}`).ServeHTTP
+					}
+					nomadtest.Delay(test.delay)(w, r, respond)
+				})
+				given := []*nomad.Client{client}
+				if test.hasFastAgent {
+					given = append(given, cluster.Client("server-2"))
+				}
+				addresses := survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
+				for range test.looks {
+					_, err := survey.Look(t.Context(), given, append(test.opts, addresses)...)
+					require.NoError(t, err)
+				}
+
+				began := time.Now()
+				assert.NoError(t, testkit.Call(t.Context(), client, http.MethodPut, "/v1/job/pay/dispatch", nil, nil, nil))
+				assert.Equal(t, test.delay, time.Since(began))
+			})
+		})
+	}
+}

@@ -73,7 +73,7 @@ func (t *Transport) attempt(ctx context.Context, req *request, to *agent) result
 	// if that agent hung.
 	if !req.isFromLibrary && (req.blocking > 0 || req.isAboutOneAgent && req.route.configuresAgent) {
 		left := req.timeout() - time.Since(req.began)
-		defer time.AfterFunc(left, func() { attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()}) }).Stop()
+		defer time.AfterFunc(left, func() { attempt.cancel(&cause{err: context.DeadlineExceeded, limit: req.timeout()}) }).Stop()
 	}
 
 	res, err := attempt.exchange(t.conns)
@@ -171,7 +171,7 @@ func (t *Transport) beginEvents(attempt *attempt, res *http.Response) error {
 	const longest = 30 * time.Second
 	events := bufio.NewReader(res.Body)
 	res.Body = readCloser{events, res.Body}
-	timeout := time.AfterFunc(longest, func() { attempt.cancel(&cause{ErrStreamStalled, longest}) })
+	timeout := time.AfterFunc(longest, func() { attempt.cancel(&cause{err: ErrStreamStalled, limit: longest}) })
 	_, err := events.Peek(1)
 	var kind error
 	switch {

@@ -328,7 +328,7 @@ func (m *monitor) reviewAgent(attempt *attempt, now time.Time) {
 	case !now.Before(req.deadline.Add(req.Wait)):
 		// The request cannot be moved to another agent, and its deadline has passed. Cancel it
 		// here, because a request from an external client may have no timeout of its own.
-		attempt.cancel(&cause{context.DeadlineExceeded, req.timeout()})
+		attempt.cancel(&cause{err: context.DeadlineExceeded, limit: req.timeout()})
 	}
 }
 

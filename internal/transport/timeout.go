@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -49,7 +50,7 @@ func (w *Watchdog) guard(ctx context.Context, cancel context.CancelCauseFunc, st
 		if w.reading.CompareAndSwap(1, 2) {
 			w.silence.Reset(time.Second)
 		} else if w.reading.Load() == 2 {
-			w.cancel(&cause{ErrStreamStalled, stall})
+			w.cancel(&cause{err: ErrStreamStalled, limit: stall})
 		}
 	})
 	w.silence.Stop()
@@ -73,7 +74,7 @@ func (w *Watchdog) Arrived() {
 
 // SetLimit cancels the stream after limit, unless ClearLimit is called first.
 func (w *Watchdog) SetLimit(limit time.Duration) {
-	w.limit = time.AfterFunc(limit, func() { w.cancel(&cause{context.DeadlineExceeded, limit}) })
+	w.limit = time.AfterFunc(limit, func() { w.cancel(&cause{err: context.DeadlineExceeded, limit: limit}) })
 }
 
 // ClearLimit stops the timer that SetLimit started, if any.
@@ -106,6 +107,9 @@ type cause struct {
 
 	// limit is the timeout that expired, if any.
 	limit time.Duration
+
+	// isUncounted is set for a timeout from WithUncountedTimeout.
+	isUncounted bool
 }
 
 func (c *cause) Error() string {
@@ -130,10 +134,21 @@ func (c *cause) Is(target error) bool {
 // WithTimeout is like context.WithTimeout, but for this library's own timeouts. When the timeout
 // expires, the context's cause matches ErrUnavailable and context.DeadlineExceeded. The pool needs
 // the second match to report that a request was waiting for a full agent.
-//
-// Packages watch and survey use it too, for the deadlines whose errors reach their callers.
 func WithTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, limit, &cause{context.DeadlineExceeded, limit})
+	return context.WithTimeoutCause(ctx, limit, &cause{err: context.DeadlineExceeded, limit: limit})
+}
+
+// WithUncountedTimeout is like WithTimeout, and gives the same error, but the monitor does not count
+// that error as a sign of an outage. Package survey uses it for deadlines that a slow but working
+// agent can miss. They would otherwise make the caller's Client hold back its next write.
+func WithUncountedTimeout(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, limit, &cause{err: context.DeadlineExceeded, limit: limit, isUncounted: true})
+}
+
+// isUncountedTimeout reports whether err was caused by a timeout from WithUncountedTimeout.
+func isUncountedTimeout(err error) bool {
+	why, ok := errors.AsType[*cause](err)
+	return ok && why.isUncounted
 }
 
 // Cause returns the reason why ctx has ended, or nil if it has not. If the program supplied a
