@@ -45,6 +45,29 @@ func (m *Members) All() iter.Seq[Member] {
 	return slices.Values(slices.SortedFunc(slices.Values(m.Members), CompareMembers))
 }
 
+// Replacement returns the server that has taken the place of old under another name, and reports
+// whether there is one. That is a member of the same region that is alive and has the same ID, as
+// it does with the same data directory, or the same Raft address, which consists of Addr and the
+// "port" tag. A missing ID, address or port matches nothing. If several members match, Replacement
+// returns the first in the order of [Members.All].
+//
+// Forcing old to leave would also remove its replacement from Raft, so call Replacement on a fresh
+// list of members before [Agent.ForceLeave].
+func (m *Members) Replacement(old Member) (Member, bool) {
+	hasAddress := old.Addr.IsValid() && old.Tags["port"] != ""
+	for other := range m.All() {
+		if other.Name == old.Name || other.Region() != old.Region() || other.Status != StatusAlive {
+			continue
+		}
+		sameID := old.ID() != "" && other.ID() == old.ID()
+		sameAddress := hasAddress && other.Addr == old.Addr && other.Tags["port"] == old.Tags["port"]
+		if sameID || sameAddress {
+			return other, true
+		}
+	}
+	return Member{}, false
+}
+
 // String returns how many members there are and which server reports them.
 func (m Members) String() string {
 	return fmt.Sprintf("%d members, reported by %s", len(m.Members), show.Line(m.ServerName+"."+m.ServerRegion))

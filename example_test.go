@@ -150,6 +150,29 @@ func ExampleMembers_All() {
 	// Output: map[eu:1 global:2]
 }
 
+// Look for a replacement before you force a dead server to leave.
+func ExampleMembers_Replacement() {
+	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
+	defer cluster.Close()
+	// A server that starts with the data directory of a dead one has its ID.
+	cluster.Agent("server-3").Stop()
+	cluster.AddServer("server-4").SetTag("id", cluster.Agent("server-3").ServerID())
+
+	members, err := cluster.Client("server-1").Agent.Members(context.Background())
+	if err != nil {
+		log.Fatal(err)
+	}
+	for m := range members.All() {
+		if m.Status != nomad.StatusFailed {
+			continue
+		}
+		if replacement, ok := members.Replacement(m); ok {
+			fmt.Println("forcing", m.Name, "to leave would remove", replacement.Name, "from Raft")
+		}
+	}
+	// Output: forcing server-3.global to leave would remove server-4.global from Raft
+}
+
 func ExampleAgent_Servers() {
 	cluster := nomadtest.NewCluster(nomadtest.Servers(3), nomadtest.ClientAgents(1))
 	defer cluster.Close()
