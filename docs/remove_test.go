@@ -2,6 +2,7 @@ package docs
 
 import (
 	"fmt"
+	"net"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -29,7 +30,7 @@ func TestRemoveDeadServer(t *testing.T) {
 	requireRefusal := func(t *testing.T, cluster *nomadtest.Cluster, env []string, name, reason string) {
 		t.Helper()
 		output, err := remove.run(t, env, name)
-		require.Error(t, err, name)
+		require.EqualError(t, err, "exit status 1", name)
 		require.Contains(t, output, reason)
 		for _, agent := range cluster.Agents() {
 			for _, request := range agent.Requests() {
@@ -66,6 +67,18 @@ func TestRemoveDeadServer(t *testing.T) {
 		} {
 			requireRefusal(t, cluster, env, name, reason)
 		}
+	})
+
+	t.Run("replaced servers", func(t *testing.T) {
+		cluster, env := start(t)
+		cluster.AddServer("same-id").SetTag("id", cluster.Agent("server-4").ServerID())
+		requireRefusal(t, cluster, env, "server-4.global", "same-id.global has the ID or address of server-4.global")
+
+		cluster.Agent("server-5").Leave()
+		_, port, err := net.SplitHostPort(cluster.Agent("server-5").RPCAddr())
+		require.NoError(t, err)
+		cluster.AddServer("same-address").SetTag("port", port)
+		requireRefusal(t, cluster, env, "server-5.global", "same-address.global has the ID or address of server-5.global")
 	})
 
 	t.Run("no quorum", func(t *testing.T) {

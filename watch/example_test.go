@@ -77,12 +77,16 @@ func ExampleMembers_keep() {
 	// Output: 3 members
 }
 
-// A server that stays failed is forced to leave. A program would wait for 10 minutes.
+// A server that stays failed is forced to leave, unless it has a replacement. A program would wait
+// for 10 minutes.
 func ExampleMembers_stillFailed() {
-	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
+	cluster := nomadtest.NewCluster(nomadtest.Servers(5))
 	defer cluster.Close()
 	client := cluster.Client("server-1")
+	cluster.Agent("server-2").Stop()
 	cluster.Agent("server-3").Stop()
+	// A server that starts with the data directory of a dead one has its ID.
+	cluster.AddServer("server-6").SetTag("id", cluster.Agent("server-2").ServerID())
 
 	opts := watch.Options{Interval: 20 * time.Millisecond, FailedFor: 100 * time.Millisecond}
 	for event, err := range watch.Members(context.Background(), client.Agent, opts) {
@@ -93,12 +97,23 @@ func ExampleMembers_stillFailed() {
 		case event.Failed >= event.Alive:
 			fmt.Println("the agent may have lost the network")
 		default:
-			err := client.Agent.ForceLeave(context.Background(), event.Name())
+			members, err := client.Agent.Members(context.Background())
+			if err != nil {
+				fmt.Println("the members cannot be listed:", err)
+				continue
+			}
+			if replacement, ok := members.Replacement(event.After); ok {
+				fmt.Println(event.Name(), "stays, because its replacement", replacement.Name, "would be removed from Raft too")
+				continue
+			}
+			err = client.Agent.ForceLeave(context.Background(), event.Name())
 			fmt.Println(event.Name(), "is forced to leave:", err)
 			return
 		}
 	}
-	// Output: server-3.global is forced to leave: <nil>
+	// Output:
+	// server-2.global stays, because its replacement server-6.global would be removed from Raft too
+	// server-3.global is forced to leave: <nil>
 }
 
 // The beginning and the end of an outage are events.

@@ -97,7 +97,8 @@ func run(ctx context.Context, opts options, out io.Writer) error {
 }
 
 // forceLeave marks a failed server as left. It checks the name and the leader first, because
-// ForceLeave also returns nil for an unknown name, and in a region that has lost its quorum.
+// ForceLeave also returns nil for an unknown name, and in a region that has lost its quorum. It
+// leaves a server alone if it has a replacement.
 func forceLeave(ctx context.Context, client *nomad.Client, members *nomad.Members, name string, out io.Writer) error {
 	i := slices.IndexFunc(members.Members, func(m nomad.Member) bool { return m.Name == name })
 	if i < 0 {
@@ -106,6 +107,9 @@ func forceLeave(ctx context.Context, client *nomad.Client, members *nomad.Member
 	server := members.Members[i]
 	if server.Status == nomad.StatusAlive {
 		return fmt.Errorf("%s is listed as alive", name)
+	}
+	if replacement, ok := members.Replacement(server); ok {
+		return fmt.Errorf("%s has the ID or address of %s, and would be removed from Raft too", replacement.Name, name)
 	}
 	region, err := client.With(nomad.WithRegion(server.Region()))
 	if err != nil {

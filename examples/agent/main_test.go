@@ -100,3 +100,13 @@ func TestForceLeaveWithoutQuorum(t *testing.T) {
 	assert.Contains(t, output, "health: unhealthy")
 	assertOnlyReads(t, cluster.Agent("server-1"))
 }
+
+func TestForceLeaveOfReplacedServer(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	cluster.Agent("server-3").Stop()
+	cluster.AddServer("server-4").SetTag("id", cluster.Agent("server-3").ServerID())
+
+	_, err := runAt(t, cluster.Agent("server-1"), options{forceLeave: "server-3.global"})
+	assert.EqualError(t, err, "server-4.global has the ID or address of server-3.global, and would be removed from Raft too")
+	assertOnlyReads(t, cluster.Agent("server-1"))
+}

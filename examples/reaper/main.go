@@ -6,6 +6,7 @@ package main
 import (
 	"context"
 	"flag"
+	"fmt"
 	"log"
 	"log/slog"
 	"maps"
@@ -82,7 +83,11 @@ func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 		case event.Failed >= event.Alive, event.Alive < *keep: // the network has probably failed, or the region needs help first
 			log.Warn("no action: too few servers are alive", "alive", event.Alive, "failed", event.Failed)
 		case *dryRun:
-			log.Info("would be forced to leave")
+			if err := checkNotReplaced(ctx, acting, event.After); err != nil {
+				log.Warn("would not be forced to leave", "error", err)
+			} else {
+				log.Info("would be forced to leave")
+			}
 		default:
 			if err := forceLeave(ctx, acting, event.After); err != nil {
 				log.Warn("not forced to leave", "error", err)
@@ -98,7 +103,8 @@ func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 	return nil
 }
 
-// forceLeave forces a server to leave, unless the agent's region or the server's has no leader.
+// forceLeave forces a server to leave, unless the agent's region or the server's has no leader,
+// or the server has a replacement.
 func forceLeave(ctx context.Context, client *nomad.Client, server nomad.Member) error {
 	// An agent without a leader may be cut off from servers that are alive.
 	if _, err := client.Agent.Health(ctx, nomad.RoleServer); err != nil {
@@ -112,5 +118,21 @@ func forceLeave(ctx context.Context, client *nomad.Client, server nomad.Member) 
 	if _, err := region.Status.Leader(ctx); err != nil {
 		return err
 	}
+	if err := checkNotReplaced(ctx, client, server); err != nil {
+		return err
+	}
 	return client.Agent.ForceLeave(ctx, server.Name)
+}
+
+// checkNotReplaced returns an error if a live server has the ID or the Raft address of a failed
+// one. It lists the members again, because the watch reports a new server only after a delay.
+func checkNotReplaced(ctx context.Context, client *nomad.Client, server nomad.Member) error {
+	members, err := client.Agent.Members(ctx)
+	if err != nil {
+		return err
+	}
+	if replacement, ok := members.Replacement(server); ok {
+		return fmt.Errorf("%s has the ID or address of %s, and would be removed from Raft too", replacement.Name, server.Name)
+	}
+	return nil
 }

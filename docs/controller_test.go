@@ -1,0 +1,83 @@
+package docs
+
+import (
+	"bufio"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// controllerFrame is a program that runs the loop at %s for at most a minute.
+const controllerFrame = `package main
+
+import (
+	"context"
+	"log"
+	"log/slog"
+	"time"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/watch"
+)
+
+func main() {
+	client, err := nomad.NewClient(nomad.FromEnvironment())
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	log.Print(run(ctx, client, slog.Default()))
+}
+
+func run(ctx context.Context, client *nomad.Client, logger *slog.Logger) error {
+	%s
+	return nil
+}
+`
+
+// buildShortController builds the guide's controller loop, with milliseconds in place of minutes.
+func buildShortController(t *testing.T) program {
+	skipIfShort(t)
+	const option = "FailedFor: 10 * time.Minute"
+	const short = "FailedFor: 50 * time.Millisecond, Interval: 20 * time.Millisecond, Settle: time.Millisecond"
+	snippets := inMarkdown(t, "guide.md")
+	i := slices.IndexFunc(snippets, func(s snippet) bool { return strings.Contains(s.Code, option) })
+	require.NotEqual(t, -1, i, "the guide has no controller loop")
+	source := snippets[i]
+	source.Code = fmt.Sprintf(controllerFrame, strings.Replace(source.Code, option, short, 1))
+	return buildProgram(t, source)
+}
+
+func TestControllerLeavesReplacedServerAlone(t *testing.T) {
+	controller := buildShortController(t)
+	cluster := nomadtest.New(t, nomadtest.Servers(5))
+	cluster.Agent("server-2").Stop()
+	cluster.Agent("server-3").Stop()
+	cluster.AddServer("server-6").SetTag("id", cluster.Agent("server-2").ServerID())
+
+	cmd := controller.command(t, []string{"NOMAD_ADDR=" + cluster.URL("server-1")})
+	stderr, err := cmd.StderrPipe()
+	require.NoError(t, err)
+	require.NoError(t, cmd.Start())
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+
+	// The watch reports servers by name, so server-2 has had its turn once server-3 has left.
+	var output strings.Builder
+	lines := bufio.NewScanner(stderr)
+	for lines.Scan() && !strings.Contains(lines.Text(), "server-3.global left") {
+		fmt.Fprintln(&output, lines.Text())
+	}
+	assert.Contains(t, output.String(), "removed from Raft too server=server-2.global replacement=server-6.global")
+	statuses := memberStatuses(t, cluster.Client("server-1"))
+	assert.Equal(t, nomad.StatusFailed, statuses["server-2.global"])
+	assert.Equal(t, nomad.StatusLeft, statuses["server-3.global"])
+}
