@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/url"
 	"sync/atomic"
+	"time"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
@@ -130,6 +131,12 @@ func profilePart(file string, r route, opts nomad.ProfileOptions) *part {
 	opts.Target = r.target
 	fetch := func(ctx context.Context, p *part) error {
 		profile, err := r.client.Agent.Profile(ctx, opts)
+		// An agent that is both server and client is asked for a CPU profile in each role, but can
+		// record only one at a time. The request that it refuses waits for the other one to finish.
+		if responseContains(err, "cpu profiling already in use") {
+			sleep(ctx, opts.Duration+time.Second)
+			profile, err = r.client.Agent.Profile(ctx, opts)
+		}
 		if err != nil {
 			return err
 		}
