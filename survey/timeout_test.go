@@ -182,16 +182,26 @@ func TestTimeoutDelaysNoWrite(t *testing.T) {
 
 		// hasFastAgent gives Look a second agent, whose response starts the grace period.
 		hasFastAgent bool
+
+		// region is the Client's region. The poll of the leader names its region, so its timeout can
+		// hold back only a write that names the region too.
+		region string
 	}{
 		"a little slow":       {delay: 1210 * time.Millisecond, looks: 2},
 		"very slow":           {delay: 9 * time.Second, looks: 1},
 		"with short patience": {delay: 4 * time.Second, looks: 2, opts: []survey.Option{survey.WithPatience(time.Second)}},
 		"slower than another": {delay: 4 * time.Second, looks: 2, hasFastAgent: true},
+		"too slow for the details": {delay: 4 * time.Second, looks: 2,
+			opts: []survey.Option{survey.WithSelf(), survey.WithTimeout(time.Second), survey.WithPatience(0)}},
+		"too slow for polling the leader": {delay: 4 * time.Second, looks: 2, region: "global",
+			opts: []survey.Option{survey.WithPatience(time.Second)}},
+		"too slow for the second probe": {delay: 4 * time.Second, looks: 2,
+			opts: []survey.Option{survey.WithHealth(), survey.WithTimeout(time.Second), survey.WithPatience(0)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(3))
-				client := cluster.Client("server-1")
+				client := cluster.Client("server-1", nomad.WithRegion(test.region))
 				_, err := client.Agent.Members(t.Context())
 				require.NoError(t, err)
 				cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, respond http.HandlerFunc) {
