@@ -201,7 +201,8 @@ func WithAddresses(addresses ...string) Option {
 // servers, a server must name another one that the Client knows, even if you gave its IP address.
 // Calls can therefore fail with [ErrUnavailable] until you restart the program, if the cluster is
 // recovered from one server with peers.json, or if all servers, or all but one, are replaced while
-// the program is idle. To avoid that, use a DNS name or the local client agent as the first address.
+// the program is idle. To avoid that, use the local client agent, or a DNS name that lists only
+// running servers, as the first address.
 func WithDiscovery(port int) Option {
 	return func(s *settings) error {
 		if port < 0 || port > math.MaxUint16 {
