@@ -6,7 +6,6 @@ package main
 import (
 	"context"
 	"flag"
-	"fmt"
 	"log"
 	"log/slog"
 	"maps"
@@ -29,7 +28,7 @@ var (
 	_        = flag.Bool("prune", false, "deprecated, without effect: Nomad removes a server that has left after 24 hours, "+
 		"and one that is pruned and starts again within 5 minutes would not stay in Raft")
 	dryRun = flag.Bool("dry-run", false, "log what would be done, and do nothing")
-	once   = flag.Bool("once", false, "end after the decision about one server, or when none has failed")
+	once   = flag.Bool("once", false, "end after the decision about one server, or when none has failed; a replaced server does not count")
 	asJSON = flag.Bool("json", false, "log in JSON")
 	demo   = flag.Bool("demo", false, "use a cluster in memory in which a server has failed, with -after 2s -once")
 )
@@ -72,6 +71,8 @@ func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 	pool, synced := map[string]nomad.MemberStatus{}, false
 	for event, err := range watch.Members(ctx, agent, watch.Options{Interval: *interval, FailedFor: *after}) {
 		log := slog.With("server", event.Name())
+		pool[event.Name()] = event.After.Status
+		synced = synced || event.Kind == watch.Synced
 		switch {
 		case err != nil:
 			return err
@@ -79,32 +80,69 @@ func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 			log.Info("failed")
 		case event.Kind == watch.Outage:
 			slog.Warn("nothing is done until the members can be listed", "error", event.Err)
-		case event.Kind != watch.StillFailed:
-		case event.Failed >= event.Alive, event.Alive < *keep: // the network has probably failed, or the region needs help first
-			log.Warn("no action: too few servers are alive", "alive", event.Alive, "failed", event.Failed)
-		case *dryRun:
-			if err := checkNotReplaced(ctx, acting, event.After); err != nil {
-				log.Warn("would not be forced to leave", "error", err)
-			} else {
-				log.Info("would be forced to leave")
+		case event.Kind == watch.StillFailed:
+			isReplaced := reap(ctx, agent, acting, event)
+			if *once && !isReplaced {
+				return nil
 			}
-		default:
-			if err := forceLeave(ctx, acting, event.After); err != nil {
-				log.Warn("not forced to leave", "error", err)
-			} else {
-				log.Info("forced to leave")
-			}
+			delete(pool, event.Name()) // A replaced server stays failed, so -once must not wait for it.
 		}
-		pool[event.Name()], synced = event.After.Status, synced || event.Kind == watch.Synced
-		if *once && (event.Kind == watch.StillFailed || synced && !slices.Contains(slices.Collect(maps.Values(pool)), nomad.StatusFailed)) {
+		if *once && synced && !slices.Contains(slices.Collect(maps.Values(pool)), nomad.StatusFailed) {
 			return nil
 		}
 	}
 	return nil
 }
 
-// forceLeave forces a server to leave, unless the agent's region or the server's has no leader,
-// or the server has a replacement.
+// reap forces a server that stays failed to leave, or logs why it does not. It reports whether the
+// server has a replacement.
+func reap(ctx context.Context, agent *nomad.Agent, acting *nomad.Client, event watch.MemberEvent) (isReplaced bool) {
+	log := slog.With("server", event.Name())
+	members, err := agent.Members(ctx)
+	if err != nil {
+		log.Warn("not forced to leave", "error", err)
+		return false
+	}
+	replacement, isReplaced := members.Replacement(event.After)
+	failed := event.Failed - countReplaced(members, event.After.Region())
+	isStillFailed := slices.ContainsFunc(members.Members, func(m nomad.Member) bool {
+		return m.Name == event.Name() && m.Status == nomad.StatusFailed
+	})
+	switch {
+	case isReplaced:
+		log.Warn("no action: the replacement has its ID or address, and would be removed from Raft too", "replacement", replacement.Name)
+	case failed >= event.Alive, event.Alive < *keep: // the network has probably failed, or the region needs help first
+		log.Warn("no action: too few servers are alive", "alive", event.Alive, "failed", failed)
+	case !isStillFailed: // It can recover while the request for the members is being retried.
+		log.Info("no action: no longer listed as failed")
+	case *dryRun:
+		log.Info("would be forced to leave")
+	default:
+		if err := forceLeave(ctx, acting, event.After); err != nil {
+			log.Warn("not forced to leave", "error", err)
+		} else {
+			log.Info("forced to leave")
+		}
+	}
+	return isReplaced
+}
+
+// countReplaced returns how many failed servers of a region have a replacement. They stay in the
+// list, but are no sign of a network failure.
+func countReplaced(members *nomad.Members, region string) int {
+	count := 0
+	for m := range members.All() {
+		if m.Region() != region || m.Status != nomad.StatusFailed {
+			continue
+		}
+		if _, ok := members.Replacement(m); ok {
+			count++
+		}
+	}
+	return count
+}
+
+// forceLeave forces a server to leave, unless the agent's region or the server's has no leader.
 func forceLeave(ctx context.Context, client *nomad.Client, server nomad.Member) error {
 	// An agent without a leader may be cut off from servers that are alive.
 	if _, err := client.Agent.Health(ctx, nomad.RoleServer); err != nil {
@@ -118,21 +156,5 @@ func forceLeave(ctx context.Context, client *nomad.Client, server nomad.Member) 
 	if _, err := region.Status.Leader(ctx); err != nil {
 		return err
 	}
-	if err := checkNotReplaced(ctx, client, server); err != nil {
-		return err
-	}
 	return client.Agent.ForceLeave(ctx, server.Name)
-}
-
-// checkNotReplaced returns an error if a live server has the ID or the Raft address of a failed
-// one. It lists the members again, because the watch reports a new server only after a delay.
-func checkNotReplaced(ctx context.Context, client *nomad.Client, server nomad.Member) error {
-	members, err := client.Agent.Members(ctx)
-	if err != nil {
-		return err
-	}
-	if replacement, ok := members.Replacement(server); ok {
-		return fmt.Errorf("%s has the ID or address of %s, and would be removed from Raft too", replacement.Name, server.Name)
-	}
-	return nil
 }

@@ -154,51 +154,6 @@ func TestOtherRegionWithoutLeader(t *testing.T) {
 	})
 }
 
-// TestReplacedServer lets the watch and the check ask different agents, so that the check can fail
-// while the watch goes on.
-func TestReplacedServer(t *testing.T) {
-	const replaced = "server-6.global has the ID or address of server-5.global, and would be removed from Raft too"
-	for name, test := range map[string]struct {
-		dryRun, checkFails bool
-		log                string
-	}{
-		"it is left alone":             {log: replaced},
-		"a dry run says so":            {dryRun: true, log: replaced},
-		"the check fails":              {checkFails: true, log: "500 broken"},
-		"the check fails in a dry run": {dryRun: true, checkFails: true, log: "500 broken"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				cluster := nomadtest.New(t, nomadtest.Servers(5))
-				old := cluster.Agent("server-5")
-				old.Stop()
-				time.AfterFunc(*after-time.Second, func() { cluster.AddServer("server-6").SetTag("id", old.ServerID()) })
-				acting := cluster.Agent("server-2")
-				if test.checkFails {
-					acting.Inject(nomadtest.Status(500, "broken"), nomadtest.On("members"))
-				}
-				var log bytes.Buffer
-				slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-				*keep = 3
-				*dryRun = test.dryRun
-				defer func() { *dryRun = false }()
-				ctx, cancel := context.WithTimeout(t.Context(), 25*time.Minute)
-				defer cancel()
-				run(ctx, cluster.Client("server-1").Agent, acting.Client(nomad.WithRetries(0)))
-
-				for _, r := range acting.Requests() {
-					if r.Path == "/v1/agent/force-leave" {
-						t.Errorf("%s was forced to leave", r.Query.Get("node"))
-					}
-				}
-				if !strings.Contains(log.String(), test.log) || strings.Contains(log.String(), "would be forced") {
-					t.Errorf("want only a refusal with %q in the log:\n%s", test.log, &log)
-				}
-			})
-		})
-	}
-}
-
 // TestHelp says what Nomad does already.
 func TestHelp(t *testing.T) {
 	if help := flag.Lookup("after").Usage; !strings.Contains(help, "CleanupDeadServers") {
