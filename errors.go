@@ -83,7 +83,7 @@ var (
 	// It is about the agent that receives the request. If a newer server forwards the request to a
 	// node that is too old for it, [Agent.MonitorExport] returns [ErrInvalidResponse] instead, and
 	// [Client.Do] can return a plain [APIError] with status 500. For /v1/agent/monitor/export, Nomad
-	// sends an empty response with status 200.
+	// then sends an empty response with status 200.
 	ErrUnsupported = transport.ErrUnsupported
 
 	// ErrUnhealthy reports that an agent considers itself unhealthy, or that Autopilot considers

@@ -94,8 +94,6 @@ func ExampleMembers_stillFailed() {
 		case err != nil:
 			log.Fatal(err)
 		case event.Kind != watch.StillFailed:
-		case event.Failed >= event.Alive:
-			fmt.Println("the agent may have lost the network")
 		default:
 			members, err := client.Agent.Members(context.Background())
 			if err != nil {
@@ -104,6 +102,10 @@ func ExampleMembers_stillFailed() {
 			}
 			if replacement, ok := members.Replacement(event.After); ok {
 				fmt.Println(event.Name(), "stays, because its replacement", replacement.Name, "would be removed from Raft too")
+				continue
+			}
+			if event.Failed >= event.Alive { // A replaced server counts as failed until it is pruned.
+				fmt.Println("the agent may have lost the network")
 				continue
 			}
 			err = client.Agent.ForceLeave(context.Background(), event.Name())
