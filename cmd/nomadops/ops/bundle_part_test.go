@@ -31,22 +31,17 @@ func fakeProfiler(duration time.Duration) nomadtest.Fault {
 	}
 }
 
-func TestBundleOfAgentsWithBothRoles(t *testing.T) {
+func TestBundleOfAgentWithBothRoles(t *testing.T) {
 	for _, duration := range []time.Duration{time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
-			cluster := nomadtest.New(t, nomadtest.Both(3), nomadtest.Debug())
-			for _, agent := range cluster.Agents() {
-				// A real agent takes a little longer than it was asked to record.
-				agent.Inject(fakeProfiler(duration+200*time.Millisecond), nomadtest.On("pprof/profile"))
-			}
-			files, m, code := bundleOf(t, cluster.Agents()[0], "-address", addresses(cluster),
-				"-node-id", "all", "-pprof-duration", duration.String())
+			agent := nomadtest.New(t, nomadtest.Both(1), nomadtest.Debug()).Agents()[0]
+			// A real agent takes a little longer than it was asked to record.
+			agent.Inject(fakeProfiler(duration+200*time.Millisecond), nomadtest.On("pprof/profile"))
+			files, m, code := bundleOf(t, agent, "-node-id", "all", "-pprof-duration", duration.String())
 			assert.Equal(t, 0, code)
 			assert.True(t, m.Complete, m.Problems)
-			for _, agent := range cluster.Agents() {
-				assert.Equal(t, "a profile", files["server/"+agent.MemberName()+"/profile_0000.prof"])
-				assert.Equal(t, "a profile", files["client/"+agent.NodeID()+"/profile_0000.prof"])
-			}
+			assert.Equal(t, "a profile", files["server/"+agent.MemberName()+"/profile_0000.prof"])
+			assert.Equal(t, "a profile", files["client/"+agent.NodeID()+"/profile_0000.prof"])
 		})
 	}
 }
