@@ -52,7 +52,8 @@ func (m *Members) All() iter.Seq[Member] {
 // returns the first in the order of [Members.All].
 //
 // Forcing old to leave would also remove its replacement from Raft, so call Replacement on a fresh
-// list of members before [Agent.ForceLeave].
+// list of members before [Agent.ForceLeave]. It does not find a replacement that is down, such as
+// one that is rebooting.
 func (m *Members) Replacement(old Member) (Member, bool) {
 	hasAddress := old.Addr.IsValid() && old.Tags["port"] != ""
 	for other := range m.All() {

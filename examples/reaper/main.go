@@ -81,8 +81,8 @@ func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 		case event.Kind == watch.Outage:
 			slog.Warn("nothing is done until the members can be listed", "error", event.Err)
 		case event.Kind == watch.StillFailed:
-			isReplaced := reap(ctx, agent, acting, event)
-			if *once && !isReplaced {
+			mayBeReplaced := reap(ctx, agent, acting, event)
+			if *once && !mayBeReplaced {
 				return nil
 			}
 			delete(pool, event.Name()) // A replaced server stays failed, so -once must not wait for it.
@@ -95,8 +95,8 @@ func run(ctx context.Context, agent *nomad.Agent, acting *nomad.Client) error {
 }
 
 // reap forces a server that stays failed to leave, or logs why it does not. It reports whether the
-// server has a replacement.
-func reap(ctx context.Context, agent *nomad.Agent, acting *nomad.Client, event watch.MemberEvent) (isReplaced bool) {
+// server has a replacement, or may have one that is down.
+func reap(ctx context.Context, agent *nomad.Agent, acting *nomad.Client, event watch.MemberEvent) (mayBeReplaced bool) {
 	log := slog.With("server", event.Name())
 	members, err := agent.Members(ctx)
 	if err != nil {
@@ -104,6 +104,7 @@ func reap(ctx context.Context, agent *nomad.Agent, acting *nomad.Client, event w
 		return false
 	}
 	replacement, isReplaced := members.Replacement(event.After)
+	duplicate, hasDuplicate := failedDuplicate(members, event.After)
 	failed := event.Failed - countReplaced(members, event.After.Region())
 	isStillFailed := slices.ContainsFunc(members.Members, func(m nomad.Member) bool {
 		return m.Name == event.Name() && m.Status == nomad.StatusFailed
@@ -111,6 +112,8 @@ func reap(ctx context.Context, agent *nomad.Agent, acting *nomad.Client, event w
 	switch {
 	case isReplaced:
 		log.Warn("no action: the replacement has its ID or address, and would be removed from Raft too", "replacement", replacement.Name)
+	case hasDuplicate:
+		log.Warn("no action: another failed server has its ID or address, and may be a replacement that returns", "other", duplicate)
 	case failed >= event.Alive, event.Alive < *keep: // the network has probably failed, or the region needs help first
 		log.Warn("no action: too few servers are alive", "alive", event.Alive, "failed", failed)
 	case !isStillFailed: // It can recover while the request for the members is being retried.
@@ -124,7 +127,23 @@ func reap(ctx context.Context, agent *nomad.Agent, acting *nomad.Client, event w
 			log.Info("forced to leave")
 		}
 	}
-	return isReplaced
+	return isReplaced || hasDuplicate
+}
+
+// failedDuplicate returns the name of another failed member of the server's region that has the
+// same ID or Raft address, and reports whether there is one. Either of the two can be a replacement
+// that is rebooting. The list does not say which, so both are left alone, even if neither returns.
+func failedDuplicate(members *nomad.Members, server nomad.Member) (string, bool) {
+	// Replacement compares only members that are alive, so it gets the failed ones with that status.
+	var candidates nomad.Members
+	for m := range members.All() {
+		if m.Status == nomad.StatusFailed {
+			m.Status = nomad.StatusAlive
+			candidates.Members = append(candidates.Members, m)
+		}
+	}
+	duplicate, ok := candidates.Replacement(server)
+	return duplicate.Name, ok
 }
 
 // countReplaced returns how many failed servers of a region have a replacement. They stay in the

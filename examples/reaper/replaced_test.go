@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -116,6 +117,121 @@ func TestCheckForReplacementFails(t *testing.T) {
 				assert.Equal(t, test.want, forcedToLeave(agent))
 				assert.Contains(t, log.String(), test.log)
 			})
+		})
+	}
+}
+
+// TestReplacementIsDown has an old name and its replacement that are both listed as failed.
+func TestReplacementIsDown(t *testing.T) {
+	for name, test := range map[string]struct {
+		dryRun, once, anotherDies bool
+		want                      []string
+	}{
+		"both are left alone":            {},
+		"a dry run says so":              {dryRun: true},
+		"once does not wait for them":    {once: true},
+		"once goes on to another server": {anotherDies: true, once: true, want: []string{"server-4.global"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				setFlag(t, after, time.Minute)
+				setFlag(t, keep, 3)
+				setFlag(t, dryRun, test.dryRun)
+				setFlag(t, once, test.once)
+				log := captureLog()
+				cluster := nomadtest.New(t, nomadtest.Servers(7))
+				cluster.Agent("server-2").Stop()
+				cluster.Agent("server-3").SetTag("id", cluster.Agent("server-2").ServerID())
+				cluster.Agent("server-3").Stop()
+				if test.anotherDies {
+					cluster.Agent("server-4").Stop()
+				}
+				agent := cluster.Agent("server-1")
+				ctx, cancel := context.WithTimeout(t.Context(), 150*time.Second)
+				defer cancel()
+				err := run(ctx, agent.Client().Agent, agent.Client(nomad.WithRetries(0)))
+
+				assert.Equal(t, test.once, err == nil, "only -once ends before the context: %v", err)
+				assert.Equal(t, test.want, forcedToLeave(agent), log.String())
+				assert.Contains(t, log.String(), "server=server-2.global other=server-3.global")
+				assert.Contains(t, log.String(), "server=server-3.global other=server-2.global")
+				assert.NotContains(t, log.String(), "would be forced")
+			})
+		})
+	}
+}
+
+// TestOnceMakesOneDecision has two failed servers without a replacement.
+func TestOnceMakesOneDecision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		setFlag(t, after, time.Minute)
+		setFlag(t, keep, 3)
+		setFlag(t, dryRun, false)
+		setFlag(t, once, true)
+		log := captureLog()
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		cluster.Agent("server-4").Stop()
+		cluster.Agent("server-5").Stop()
+		agent := cluster.Agent("server-1")
+		ctx, cancel := context.WithTimeout(t.Context(), 150*time.Second)
+		defer cancel()
+
+		assert.NoError(t, run(ctx, agent.Client().Agent, agent.Client(nomad.WithRetries(0))))
+		assert.Equal(t, []string{"server-4.global"}, forcedToLeave(agent), log.String())
+	})
+}
+
+// member returns a server on loopback with the given ID and RPC port.
+func member(name, region, id, port string, status nomad.MemberStatus) nomad.Member {
+	return nomad.Member{
+		Name:   name + "." + region,
+		Addr:   netip.MustParseAddr("127.0.0.1"),
+		Tags:   map[string]string{"region": region, "id": id, "port": port},
+		Status: status,
+	}
+}
+
+func TestFailedDuplicate(t *testing.T) {
+	old := member("old", "global", "a", "1", nomad.StatusFailed)
+	for name, test := range map[string]struct {
+		other nomad.Member
+		want  string
+	}{
+		"the same ID":           {member("new", "global", "a", "2", nomad.StatusFailed), "new.global"},
+		"the same Raft address": {member("new", "global", "b", "1", nomad.StatusFailed), "new.global"},
+		"only the same host":    {member("new", "global", "b", "2", nomad.StatusFailed), ""},
+		"another region":        {member("new", "eu", "a", "1", nomad.StatusFailed), ""},
+		"one that has left":     {member("new", "global", "a", "1", nomad.StatusLeft), ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			members := &nomad.Members{Members: []nomad.Member{old, test.other}}
+			got, ok := failedDuplicate(members, old)
+			assert.Equal(t, test.want, got)
+			assert.Equal(t, test.want != "", ok)
+			assert.Equal(t, []nomad.Member{old, test.other}, members.Members, "the list is unchanged")
+		})
+	}
+}
+
+func TestCountReplaced(t *testing.T) {
+	for name, test := range map[string]struct {
+		region           string
+		old, replacement nomad.MemberStatus
+		want             int
+	}{
+		"a live replacement":         {"global", nomad.StatusFailed, nomad.StatusAlive, 1},
+		"another region":             {"eu", nomad.StatusFailed, nomad.StatusAlive, 0},
+		"an old name that has left":  {"global", nomad.StatusLeft, nomad.StatusAlive, 0},
+		"an old name that is alive":  {"global", nomad.StatusAlive, nomad.StatusAlive, 0},
+		"a replacement that is down": {"global", nomad.StatusFailed, nomad.StatusFailed, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			members := &nomad.Members{Members: []nomad.Member{
+				member("old", test.region, "a", "1", test.old),
+				member("new", test.region, "a", "1", test.replacement),
+				member("dead", "global", "b", "2", nomad.StatusFailed),
+			}}
+			assert.Equal(t, test.want, countReplaced(members, "global"))
 		})
 	}
 }
