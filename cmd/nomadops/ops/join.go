@@ -105,12 +105,14 @@ type joinResult struct {
 	members  *nomad.Members
 	problems []string
 
-	// permanent is set if a server has a different gossip key, which no retry can fix.
+	// permanent is set if a server has a different gossip key or remains a separate cluster, which
+	// no retry can fix.
 	permanent bool
 }
 
 // attempt joins each address separately, because for a list the agent reports only how many joins
-// succeeded, not which ones. It then checks that the servers are members and that there is a leader.
+// succeeded, not which ones. It then checks that the servers are members of one cluster and that
+// there is a leader.
 func (j *joiner) attempt(ctx context.Context) (*joinResult, error) {
 	result := new(joinResult)
 	var contacted []string
@@ -153,7 +155,58 @@ func (j *joiner) attempt(ctx context.Context) (*joinResult, error) {
 	if len(result.problems) == 0 {
 		j.checkLeader(ctx, result)
 	}
+	j.checkOneCluster(ctx, result)
 	return result, nil
+}
+
+// checkOneCluster adds a problem to the result if servers share the gossip pool but remain separate
+// clusters. A failed request is reported only if there is no other problem, because that problem,
+// such as a missing leader, is usually the reason.
+func (j *joiner) checkOneCluster(ctx context.Context, result *joinResult) {
+	separate, err := j.separateServers(ctx, result.members)
+	switch {
+	case len(separate) > 0:
+		result.permanent = true
+		j.addProblem(result, "missing from the Raft peers: "+strings.Join(separate, ", ")+
+			"; each server with bootstrap_expect = 1 forms a separate cluster, "+
+			"so set it to the number of servers before their first start")
+	case err != nil && len(result.problems) == 0:
+		j.addProblem(result, "cannot tell whether the servers with bootstrap_expect = 1 are one cluster: "+
+			explainBriefly(err))
+	}
+}
+
+// separateServers returns the names of the live servers in the agent's region that have
+// bootstrap_expect = 1 and are not Raft peers. Nomad refuses to add such a server to Raft only if
+// another one has the setting too, so no request is made for fewer than two.
+func (j *joiner) separateServers(ctx context.Context, members *nomad.Members) ([]string, error) {
+	var bootstrapped []nomad.Member
+	for member := range members.All() {
+		_, hasTag := member.Tags["bootstrap"]
+		if hasTag && member.Status == nomad.StatusAlive && member.Region() == members.ServerRegion {
+			bootstrapped = append(bootstrapped, member)
+		}
+	}
+	if len(bootstrapped) < 2 {
+		return nil, nil
+	}
+	// The client's own region, from -region or NOMAD_REGION, can differ from the agent's.
+	client, err := j.client.With(nomad.WithRegion(members.ServerRegion))
+	if err != nil {
+		return nil, err
+	}
+	peers, err := client.Status.Peers(nomad.FailFast(ctx))
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, member := range bootstrapped {
+		raftAddress := net.JoinHostPort(member.Addr.String(), member.Tags["port"])
+		if !slices.Contains(peers, raftAddress) {
+			names = append(names, member.Name)
+		}
+	}
+	return names, nil
 }
 
 // checkLeader adds a problem to the result unless the region has a leader.

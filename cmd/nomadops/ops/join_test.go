@@ -80,3 +80,85 @@ func TestJoinSaysWhyAtOnce(t *testing.T) {
 		matches(t, log.String(), `^nomadops: not yet: 127.0.0.1:1: .*connection refused$`)
 	})
 }
+
+// TestJoinSeparateClusters joins three servers that have bootstrap_expect = 1. Unlike Nomad,
+// nomadtest merges them, so the test supplies the list of peers.
+func TestJoinSeparateClusters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1))
+		agent := cluster.Agent("server-1")
+		second := cluster.AddServer("server-2", nomadtest.Unjoined(), nomadtest.Expect(1)).SerfAddr()
+		third := cluster.AddServer("server-3", nomadtest.Unjoined(), nomadtest.Expect(1)).SerfAddr()
+		agent.Inject(nomadtest.Status(200, `["`+agent.RPCAddr()+`"]`), nomadtest.On("/v1/status/peers"))
+		for _, args := range [][]string{
+			{"join", second, third},
+			{"join", second, third, "127.0.0.1:1"},
+			{"join", "-expect", "3"},
+		} {
+			started := time.Now()
+			got := run(t, agent, args...)
+			assert.Equal(t, 1, got.code, args)
+			assert.Less(t, time.Since(started), time.Second, "waiting does not help")
+			matches(t, got.out, `^  missing from the Raft peers: server-2.global, server-3.global; .*bootstrap_expect = 1`)
+		}
+	})
+}
+
+// TestJoinOneCluster has servers with bootstrap_expect = 1 that are no obstacle to a join.
+func TestJoinOneCluster(t *testing.T) {
+	for name, test := range map[string]struct {
+		alsoHasTag  string
+		stop        bool
+		region      string
+		wantRegions []string // the regions whose peers are requested
+	}{
+		"one that others join":   {},
+		"one in each region":     {alsoHasTag: "server-4"},
+		"one of two has failed":  {alsoHasTag: "server-3", stop: true},
+		"two that are peers":     {alsoHasTag: "server-3", wantRegions: []string{"global"}},
+		"-region is another one": {alsoHasTag: "server-3", region: "eu", wantRegions: []string{"global"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(2, nomadtest.Region("eu")))
+				agent := cluster.Agent("server-1")
+				agent.SetTag("bootstrap", "1")
+				agent.SetTag("rpc_addr", "127.0.0.9") // Raft uses the gossip address instead.
+				if test.alsoHasTag != "" {
+					cluster.Agent(test.alsoHasTag).SetTag("bootstrap", "1")
+				}
+				if test.stop {
+					cluster.Agent(test.alsoHasTag).Stop()
+				}
+				got := run(t, agent, "join", "-region", test.region, cluster.Agent("server-2").SerfAddr())
+				assert.Zero(t, got.code, got.out+got.log)
+				var regions []string
+				for _, r := range agent.Requests() {
+					if r.Path == "/v1/status/peers" {
+						regions = append(regions, r.Query.Get("region"))
+					}
+				}
+				assert.Equal(t, test.wantRegions, regions)
+			})
+		})
+	}
+}
+
+// TestJoinWithoutPeers has two servers with bootstrap_expect = 1, and cannot list the Raft peers.
+func TestJoinWithoutPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(2, nomadtest.Expect(1)))
+		agent := cluster.Agent("server-1")
+		agent.Inject(nomadtest.Status(500, "broken"), nomadtest.On("/v1/status/peers"), nomadtest.For(time.Minute))
+		got := run(t, agent, "join", "-expect", "2", "-timeout", "5500ms")
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `^the join is incomplete\n  cannot tell whether .* are one cluster: .*broken`)
+
+		got = run(t, agent, "join", "-expect", "2")
+		assert.Zero(t, got.code, "the command outlasts the failure")
+
+		agent.Inject(nomadtest.Status(500, "No cluster leader"), nomadtest.On("/v1/status/peers", "/v1/status/leader"))
+		got = run(t, agent, "join", "-expect", "2", "-timeout", "7s")
+		matches(t, got.out, `^the join is incomplete\n  there is no leader\n\n`)
+	})
+}
