@@ -17,7 +17,7 @@ const maxBuffered = 64 << 10
 type Conn struct {
 	in, out       *flow
 	local, remote net.Addr
-	reset         bool // by Close; guarded by out.mu
+	reset         bool // by Close; guarded by in.mu
 }
 
 // flow is what one side writes and the other reads.
@@ -115,26 +115,31 @@ func (c *Conn) Write(p []byte) (int, error) {
 // SetLinger makes Close break the connection if it is 0, as with a *net.TCPConn: the other side
 // loses what it has not read, and gets an error. Other values change nothing.
 func (c *Conn) SetLinger(seconds int) error {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
+	c.in.mu.Lock()
+	defer c.in.mu.Unlock()
 	c.reset = seconds == 0
 	return nil
 }
 
 // Close implements net.Conn.
 func (c *Conn) Close() error {
+	// The read side closes first. Otherwise the other side could react to the end of the connection,
+	// and a pending Read would return that reaction instead of an error.
+	c.in.mu.Lock()
+	again := c.in.gone
+	reset := c.reset
+	c.in.gone = true
+	c.in.data = nil
+	c.in.end(reset)
+	c.in.mu.Unlock()
+
 	c.out.mu.Lock()
-	again, reset := c.out.ended, c.reset
 	c.out.ended = true
 	c.out.end(reset)
 	c.out.mu.Unlock()
 	if again {
 		return c.fail("close", net.ErrClosed)
 	}
-	c.in.mu.Lock()
-	defer c.in.mu.Unlock()
-	c.in.gone, c.in.data = true, nil
-	c.in.end(reset)
 	return nil
 }
 

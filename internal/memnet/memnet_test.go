@@ -181,3 +181,17 @@ func TestCloseEndsWhatWaits(t *testing.T) {
 		waits.Wait()
 	})
 }
+
+// TestCloseEndsReadsFirst holds the lock of the write side, so that Close stops halfway. It uses
+// real time, because simulated time stands still while a goroutine waits for a lock.
+func TestCloseEndsReadsFirst(t *testing.T) {
+	client, _ := pipe(&net.TCPAddr{}, &net.TCPAddr{})
+	require.NoError(t, client.SetReadDeadline(time.Now().Add(30*time.Second)))
+	closed := make(chan error)
+	client.out.mu.Lock()
+	go func() { closed <- client.Close() }()
+	_, err := client.Read(make([]byte, 1))
+	client.out.mu.Unlock()
+	assert.ErrorIs(t, err, net.ErrClosed)
+	assert.NoError(t, <-closed)
+}
