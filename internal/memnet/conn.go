@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -18,6 +19,10 @@ type Conn struct {
 	in, out       *flow
 	local, remote net.Addr
 	reset         bool // by Close; guarded by in.mu
+
+	// closed is set at the start of Close, so that no Write succeeds after a Read has reported the
+	// close.
+	closed atomic.Bool
 }
 
 // flow is what one side writes and the other reads.
@@ -91,7 +96,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 	for written := 0; ; {
 		room := maxBuffered - len(f.data)
 		switch {
-		case f.ended:
+		case c.closed.Load():
 			return written, c.fail("write", net.ErrClosed)
 		case f.reset:
 			return written, c.fail("write", os.NewSyscallError("write", syscall.ECONNRESET))
@@ -123,10 +128,11 @@ func (c *Conn) SetLinger(seconds int) error {
 
 // Close implements net.Conn.
 func (c *Conn) Close() error {
+	again := c.closed.Swap(true)
+
 	// The read side closes first. Otherwise the other side could react to the end of the connection,
 	// and a pending Read would return that reaction instead of an error.
 	c.in.mu.Lock()
-	again := c.in.gone
 	reset := c.reset
 	c.in.gone = true
 	c.in.data = nil

@@ -192,6 +192,8 @@ func TestCloseEndsReadsFirst(t *testing.T) {
 	go func() { closed <- client.Close() }()
 	_, err := client.Read(make([]byte, 1))
 	client.out.mu.Unlock()
+	_, writeErr := client.Write([]byte("late"))
 	assert.ErrorIs(t, err, net.ErrClosed)
+	assert.ErrorIs(t, writeErr, net.ErrClosed, "a Write fails once a Read has reported the close")
 	assert.NoError(t, <-closed)
 }
