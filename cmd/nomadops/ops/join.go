@@ -155,7 +155,9 @@ func (j *joiner) attempt(ctx context.Context) (*joinResult, error) {
 	if len(result.problems) == 0 {
 		j.checkLeader(ctx, result)
 	}
-	j.checkOneCluster(ctx, result)
+	if !result.permanent {
+		j.checkOneCluster(ctx, result)
+	}
 	return result, nil
 }
 

@@ -162,3 +162,22 @@ func TestJoinWithoutPeers(t *testing.T) {
 		matches(t, got.out, `^the join is incomplete\n  there is no leader\n\n`)
 	})
 }
+
+// TestJoinWrongKeyWithoutLeader has two servers with bootstrap_expect = 1 and no quorum, so a
+// request for the Raft peers would be held for several seconds.
+func TestJoinWrongKeyWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(4), nomadtest.RealDelays(), nomadtest.GossipKey(randomGossipKey()))
+		cluster.Agent("server-1").SetTag("bootstrap", "1")
+		cluster.Agent("server-2").SetTag("bootstrap", "1")
+		cluster.Agent("server-3").Stop()
+		cluster.Agent("server-4").Stop()
+		other := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("other")), nomadtest.GossipKey(randomGossipKey()))
+
+		started := time.Now()
+		got := run(t, cluster.Agent("server-1"), "join", other.Agent("other").SerfAddr())
+		assert.Equal(t, 1, got.code)
+		assert.Less(t, time.Since(started), time.Second, "waiting does not help")
+		matches(t, got.out, `^the join is incomplete\n  127.0.0.1:\d+: the server has a different gossip key`)
+	})
+}
