@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -246,6 +247,7 @@ func TestWriteCanceledByRejectedCertificate(t *testing.T) {
 	const path = "/v1/job/pay/dispatch"
 	for name, causeFor := range map[string]func(error) error{
 		"the error itself": func(err error) error { return err },
+		"only its text":    func(err error) error { return fmt.Errorf("a check failed: %v", err) },
 	} {
 		inBubble(t, name, func(t *testing.T) {
 			c := newController(t, true)
