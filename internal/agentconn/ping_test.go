@@ -8,9 +8,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -178,6 +180,20 @@ func TestPings(t *testing.T) {
 		assert.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.NotContains(t, err.Error(), "unknown")
 		assert.Equal(t, "OPTIONS", methods())
+	})
+}
+
+// TestPauseAfterPing holds up a program between a ping and its write, as a shortage of CPU can. The
+// connection's timer fires meanwhile.
+func TestPauseAfterPing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, methods := serveRaw(t, func(conn int, _ string) string {
+			assert.Zero(t, conn, "the write must use the connection that was pinged")
+			return done
+		})
+		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { time.Sleep(time.Second) }}
+		assert.NoError(t, dispatch(httptrace.WithClientTrace(t.Context(), trace), client, nil))
+		assert.Equal(t, "OPTIONS PUT", methods())
 	})
 }
 
