@@ -593,6 +593,30 @@ func TestDecode(t *testing.T) {
 	})
 }
 
+// Nomad removes a service in several types of write, and sets no flag in the event.
+func TestDeletedService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t)
+		r := recordEvents(t, cluster.Client("server-1"), watch.EventOptions{})
+		r.expect(t, "gap")
+		for _, row := range []struct {
+			topic, kind string
+			isDeleted   bool
+		}{
+			{"Service", "ServiceDeregistration", true},
+			{"Service", "AllocationUpdated", true},
+			{"Service", "PlanResult", true},
+			{"Service", "NodeStreamEvent", true},
+			{"Service", "ServiceRegistration", false},
+			{"Service", "", false},
+			{"Allocation", "PlanResult", false},
+		} {
+			cluster.Publish(nomadtest.Event{Topic: row.topic, Type: row.kind, Key: "web", Namespace: "default"})
+			assert.Equal(t, row.isDeleted, r.expect(t, "web")[0].Deleted, "%s event with the type %q", row.topic, row.kind)
+		}
+	})
+}
+
 func TestEventsShowNoPayload(t *testing.T) {
 	const password = "987654321987"
 	synctest.Test(t, func(t *testing.T) {
