@@ -41,7 +41,9 @@ const credentialsHost = "127.0.0.1:46480"
 func withDispatchCluster(t *testing.T, name string, test func(*testing.T, *dispatchCluster)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			other := &http.Server{Handler: testkit.Responding(http.StatusOK, "", "{}")}
+			other := &http.Server{Handler: testkit.Responding(http.StatusOK, "", "{}"), Protocols: new(http.Protocols)}
+			other.Protocols.SetHTTP1(true)
+			other.Protocols.SetUnencryptedHTTP2(true)
 			go other.Serve(listenInMemory(t, credentialsHost))
 			defer other.Close()
 			cluster := nomadtest.New(t, nomadtest.Servers(3))
@@ -136,6 +138,14 @@ func plainTransport() *http.Transport {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
 	return &http.Transport{DialContext: memnet.DialContext(refuse)}
+}
+
+// http2Transport is like plainTransport, but speaks HTTP/2 without TLS.
+func http2Transport() *http.Transport {
+	plain := plainTransport()
+	plain.Protocols = new(http.Protocols)
+	plain.Protocols.SetUnencryptedHTTP2(true)
+	return plain
 }
 
 // rewound returns a copy of req with a new reader for its body.

@@ -243,6 +243,21 @@ func TestCustomTransportThatFetchesCredentials(t *testing.T) {
 	fetchesCredentials := requestsFirst(http.MethodPut, "http://"+credentialsHost+"/token")
 	checkRefusals(t, "another host", asCustomTransport, fetchesCredentials)
 	checkDeadAgent(t, "another host", asCustomTransport, fetchesCredentials)
+
+	// The connection of a request over HTTP/2 must not make a later Request.Write pass for a send.
+	fetchesAndLogs := func(next http.RoundTripper, req *http.Request) (*http.Response, error) {
+		return fetchesCredentials(roundTripFunc(func(req *http.Request) (*http.Response, error) {
+			if req.URL.Host == credentialsHost {
+				return http2Transport().RoundTrip(req)
+			}
+			if err := rewound(req).Write(io.Discard); err != nil {
+				return nil, err
+			}
+			return next.RoundTrip(req)
+		}), req)
+	}
+	checkRefusals(t, "HTTP2 and Request.Write", asCustomTransport, fetchesAndLogs)
+	checkDeadAgent(t, "HTTP2 and Request.Write", asCustomTransport, fetchesAndLogs)
 }
 
 // A wrapper's own request to the agent is not a send if it has another path or another method.
@@ -297,6 +312,35 @@ func TestSecondConnectionOfPlainTransport(t *testing.T) {
 		assert.NoError(t, dispatch(t.Context(), c.connect(t, nomad.WithHTTPClient(&http.Client{Transport: plain}))))
 		assert.False(t, c.first.Running())
 		assert.EqualValues(t, 1, c.applied.Load())
+	})
+}
+
+// A load balancer that restarts tells its HTTP/2 clients which requests it has not processed.
+// net/http sends such a request again, and if that dial fails, the write has had no effect.
+func TestHTTP2RequestThatWasNotProcessed(t *testing.T) {
+	const (
+		address = "127.0.0.1:46484"
+		// These frames are an empty SETTINGS, and a GOAWAY that says that no stream was processed.
+		settings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+		goAway   = "\x00\x00\x08\x07\x00\x00\x00\x00\x00" + "\x00\x00\x00\x00\x00\x00\x00\x00"
+	)
+	synctest.Test(t, func(t *testing.T) {
+		listener := listenInMemory(t, address)
+		custom := &http.Client{Transport: roundTripFunc(http2Transport().RoundTrip)}
+		client := testkit.NewClient(t, nomad.WithAddress("http://"+address), nomad.WithHTTPClient(custom), nomad.WithRetries(0))
+		result := make(chan error)
+		go func() { result <- dispatch(t.Context(), client) }()
+
+		conn, err := listener.Accept()
+		require.NoError(t, err)
+		defer conn.Close()
+		synctest.Wait() // The client writes its request meanwhile.
+		listener.Close()
+		io.WriteString(conn, settings+goAway)
+
+		err = <-result
+		assert.ErrorIs(t, err, syscall.ECONNREFUSED)
+		assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
 	})
 }
 
