@@ -4,12 +4,14 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -419,6 +421,53 @@ func TestWriteIsSentOnce(t *testing.T) {
 	}
 	if n := len(a.requests) + len(b.requests); n != 1 {
 		t.Errorf("the write was sent %d times; want once", n)
+	}
+}
+
+// An agent applies a dispatch and dies. The program's HTTP client retries, and returns "connection
+// refused", which proves nothing about its first try.
+func TestWriteIsSentOnceWithRetryingClient(t *testing.T) {
+	for _, count := range []int{1, 3} {
+		t.Run(fmt.Sprintf("addresses=%d", count), func(t *testing.T) {
+			var dispatches atomic.Int32
+			var addresses []string
+			for i := range count {
+				a := newAgent(t)
+				a.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					if r.Method == http.MethodGet {
+						a.ServeHTTP(w, r)
+						return
+					}
+					dispatches.Add(1)
+					if i == 0 {
+						a.Config.Close()
+					}
+					io.WriteString(w, `{"DispatchedJobID":"pay/1"}`)
+				})
+				a.Start()
+				addresses = append(addresses, a.URL)
+			}
+			// Without keep-alives, the retry cannot take an idle connection that is about to close.
+			base := &http.Transport{DisableKeepAlives: true}
+			retries := roundTripFunc(func(req *http.Request) (*http.Response, error) {
+				res, err := base.RoundTrip(req)
+				if err == nil || req.GetBody == nil {
+					return res, err
+				}
+				again := req.Clone(req.Context())
+				again.Body, _ = req.GetBody() // The body is in memory, so this cannot fail.
+				return base.RoundTrip(again)
+			})
+			client := newClient(t, &api.Config{Address: strings.Join(addresses, ","), HttpClient: &http.Client{Transport: retries}})
+
+			_, _, err := client.Jobs().Dispatch("pay", nil, nil, "", nil)
+			if !errors.Is(nomad.Classify(err), nomad.ErrOutcomeUnknown) {
+				t.Errorf("error = %v; want ErrOutcomeUnknown", err)
+			}
+			if n := dispatches.Load(); n != 1 {
+				t.Errorf("the dispatch was applied %d times; want once", n)
+			}
+		})
 	}
 }
 
