@@ -18,7 +18,8 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// This file has the cluster and the middleware for the tests in sends_test.go.
+// This file has the cluster and the middleware for the tests in sends_test.go and
+// progress_test.go.
 
 const dispatchPath = "/v1/job/pay/dispatch"
 
@@ -74,7 +75,7 @@ func (c *dispatchCluster) answer(faults ...nomadtest.Fault) {
 // applyAnd returns a fault that applies a dispatch, and leaves the response to respond.
 func (c *dispatchCluster) applyAnd(respond nomadtest.Fault) nomadtest.Fault {
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-		if r.Method == http.MethodPut {
+		if r.Method != http.MethodGet {
 			c.applied.Add(1)
 		}
 		respond(w, r, next)

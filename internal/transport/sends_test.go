@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
+	"net/url"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -60,6 +61,7 @@ func TestRefusedRetryOfAppliedWrite(t *testing.T) {
 		{"408, then no leader", unmarked(http.StatusRequestTimeout, ""), lacksLeader, nomad.ErrNoLeader},
 		{"429, then no leader", unmarked(http.StatusTooManyRequests, testkit.Refusal), lacksLeader, nomad.ErrNoLeader},
 		{"500, then no leader", marked(http.StatusInternalServerError, "rpc error: EOF"), lacksLeader, nomad.ErrNoLeader},
+		{"504, then no leader", unmarked(http.StatusGatewayTimeout, ""), lacksLeader, nomad.ErrNoLeader},
 	} {
 		for name, install := range allSetups {
 			withDispatchCluster(t, name+"/"+row.name, func(t *testing.T, c *dispatchCluster) {
@@ -67,6 +69,26 @@ func TestRefusedRetryOfAppliedWrite(t *testing.T) {
 				err := dispatch(t.Context(), c.connect(t, install(retriesAfter(time.Second))...))
 				assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
 				assert.ErrorIs(t, err, row.want)
+				assert.EqualValues(t, 1, c.applied.Load())
+			})
+		}
+	}
+}
+
+// The sends of every write are counted, whatever its method, path and query.
+func TestRefusedRetryOfOtherWrites(t *testing.T) {
+	for writeName, write := range map[string]nomad.Request{
+		"DELETE":            {Method: http.MethodDelete, Path: dispatchPath},
+		"escaped slash":     {Method: http.MethodPut, Path: "/v1/job/pay%2Fdispatch"}, // It decodes to dispatchPath.
+		"idempotency token": {Method: http.MethodPut, Path: dispatchPath, Query: url.Values{"idempotency_token": {"1"}}},
+	} {
+		write.Body = struct{}{}
+		for name, install := range allSetups {
+			withDispatchCluster(t, name+"/"+writeName, func(t *testing.T, c *dispatchCluster) {
+				c.answer(c.applyAnd(nomadtest.Reset()), denies)
+				_, err := c.connect(t, install(retriesAfter(time.Second))...).Do(t.Context(), &write, nil)
+				assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
+				assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
 				assert.EqualValues(t, 1, c.applied.Load())
 			})
 		}
@@ -379,4 +401,23 @@ func TestRejectedCertificateWithCustomTransport(t *testing.T) {
 		assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
 		assert.True(t, wasWritten.Load())
 	})
+}
+
+// An agent that misses a client certificate does not read the request either.
+func TestMissingCertificateWithCustomTransport(t *testing.T) {
+	for form, newTransport := range customTransports {
+		t.Run(form, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				custom := &http.Client{Transport: newTransport(serveTLS(t, tls.RequireAnyClientCert))}
+				client := testkit.NewClient(t, nomad.WithAddress("https://"+fakeAgent), nomad.WithHTTPClient(custom))
+
+				var wasWritten atomic.Bool
+				trace := &httptrace.ClientTrace{WroteHeaders: func() { wasWritten.Store(true) }}
+				err := dispatch(httptrace.WithClientTrace(t.Context(), trace), client)
+				assert.ErrorContains(t, err, "remote error: tls: certificate required")
+				assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
+				assert.True(t, wasWritten.Load())
+			})
+		})
+	}
 }
