@@ -138,7 +138,11 @@ func (a *Agent) InstallKey(ctx context.Context, key Secret) (*Keyring, error) {
 
 // UseKey makes the servers of all regions encrypt gossip with a key that they already have.
 //
-// First check with ListKeys that all servers have the key: Keyring.Keys[key] equals Keyring.NumNodes.
+// First check that [Agent.Members] lists every server as alive, and with ListKeys that all of them
+// have the key: Keyring.Keys[key] equals Keyring.NumNodes. The second check is not enough, because
+// it does not count a server that has failed or left, and such a server could not rejoin afterwards.
+// Also set server.encrypt to the key in the servers' configuration, or new servers cannot join. The
+// example of [Agent.InstallKey] shows a whole rotation.
 //
 // The call goes to the agent in use, and fails over to another server.
 //

@@ -114,7 +114,7 @@ func decodeSelf(body []byte, out any) error {
 // may therefore describe a server, which has no node ID. To ask one particular agent, use a copy of
 // the Client with only its address:
 //
-//	one, err := client.With(nomad.WithAddress("10.0.0.5:4646"))
+//	one, err := client.With(nomad.WithAddress("https://10.0.0.5:4646"))
 //	// Handle the error.
 //	self, err := one.Agent.Self(ctx)
 //

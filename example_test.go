@@ -127,8 +127,9 @@ func ExampleAgent_Members() {
 		log.Fatal(err)
 	}
 	for _, m := range members.Members {
-		if m.Status == nomad.StatusFailed {
-			fmt.Println(m.Name, "runs Nomad", m.Version(), "in", m.Datacenter(), "and has failed")
+		// Before Nomad 2.0, a dead server is usually listed as left.
+		if m.Status == nomad.StatusFailed || m.Status == nomad.StatusLeft {
+			fmt.Println(m.Name, "runs Nomad", m.Version(), "in", m.Datacenter(), "and has", m.Status)
 		}
 	}
 	// Output: server-3.global runs Nomad 2.0.5 in dc1 and has failed
@@ -163,7 +164,8 @@ func ExampleMembers_Replacement() {
 		log.Fatal(err)
 	}
 	for m := range members.All() {
-		if m.Status != nomad.StatusFailed {
+		// Before Nomad 2.0, a dead server is usually listed as left.
+		if m.Status != nomad.StatusFailed && m.Status != nomad.StatusLeft {
 			continue
 		}
 		if replacement, ok := members.Replacement(m); ok {
@@ -233,27 +235,40 @@ func ExampleAgent_Join() {
 	// true
 }
 
+// This removes a dead server that will never return. The checks miss a replacement that is down,
+// such as one that is rebooting. "Remove a dead server" in the guide has a complete program, which
+// also confirms the removal.
 func ExampleAgent_ForceLeave() {
 	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
 	defer cluster.Close()
 	cluster.Agent("server-3").Stop() // it crashes and stays in the list as failed
+	client, ctx := cluster.Client("server-1"), context.Background()
 
-	client := cluster.Client("server-1")
-	if err := client.Agent.ForceLeave(context.Background(), "server-3.global"); err != nil {
-		log.Fatal(err)
-	}
-	members, err := client.Agent.Members(context.Background())
+	const name = "server-3.global"
+	members, err := client.Agent.Members(ctx)
 	if err != nil {
 		log.Fatal(err)
 	}
-	slices.SortFunc(members.Members, nomad.CompareMembers)
-	fmt.Println(members.Members)
-
-	// Prune also removes it from the list.
-	if err := client.Agent.ForceLeave(context.Background(), "server-3.global", nomad.RemoveFromMembers()); err != nil {
+	i := slices.IndexFunc(members.Members, func(m nomad.Member) bool { return m.Name == name })
+	if i < 0 || members.Members[i].Status == nomad.StatusAlive {
+		log.Fatalf("%s is not listed as a dead server", name)
+	}
+	dead := members.Members[i]
+	if replacement, ok := members.Replacement(dead); ok {
+		log.Fatalf("%s has replaced %s, and would be removed from Raft too", replacement.Name, name)
+	}
+	region, err := client.With(nomad.WithRegion(dead.Region()))
+	if err != nil {
 		log.Fatal(err)
 	}
-	// Output: [server-1.global (alive) server-2.global (alive) server-3.global (left)]
+	if _, err := region.Status.Leader(ctx); err != nil {
+		log.Fatal("removing a server requires a leader: ", err)
+	}
+	if err := client.Agent.ForceLeave(ctx, name, nomad.RemoveFromMembers()); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(name, "was forced to leave")
+	// Output: server-3.global was forced to leave
 }
 
 func ExampleAgent_Health() {
@@ -438,29 +453,48 @@ func ExampleAgent_SchedulerConfig() {
 	// Output: 2 [service batch system sysbatch _core]
 }
 
+// An update replaces the whole configuration, so start from the current one.
 func ExampleAgent_UpdateSchedulerConfig() {
 	cluster := nomadtest.NewCluster()
 	defer cluster.Close()
+	agent, ctx := cluster.Client("server-1").Agent, context.Background()
 
-	config, err := cluster.Client("server-1").Agent.UpdateSchedulerConfig(context.Background(), &nomad.SchedulerConfig{
-		NumSchedulers:     1,
-		EnabledSchedulers: []string{"service", "_core"},
-	})
+	config, err := agent.SchedulerConfig(ctx)
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(config.NumSchedulers, config.EnabledSchedulers)
-	// Output: 1 [service _core]
+	config.NumSchedulers = 1
+	updated, err := agent.UpdateSchedulerConfig(ctx, config)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(updated.NumSchedulers, updated.EnabledSchedulers)
+	// Output: 1 [service batch system sysbatch _core]
 }
 
 // Rotating the gossip encryption key takes three steps: install, use and remove. Start the next step
-// only when the previous one has reached every server.
+// only when the previous one has reached every server. Afterwards, set server.encrypt to the new key
+// in the servers' configuration, or new servers cannot join.
 func ExampleAgent_InstallKey() {
 	cluster := nomadtest.NewCluster(nomadtest.Servers(3), nomadtest.GossipKey("cg8StVXbQJ0gPvMd9o7yrg=="))
 	defer cluster.Close()
 	agent, ctx := cluster.Client("server-1").Agent, context.Background()
 
+	// The keyring calls skip a server that has failed or left, and it could not rejoin afterwards.
+	requireAllAlive := func() {
+		members, err := agent.Members(ctx)
+		if err != nil {
+			log.Fatal(err)
+		}
+		for m := range members.All() {
+			if m.Status != nomad.StatusAlive {
+				log.Fatalf("%v would miss the new key", m)
+			}
+		}
+	}
+
 	key := nomad.NewSecret("tbLJg26ZJyJ9pK3qhc9jig==") // from nomad operator gossip keyring generate
+	requireAllAlive()
 	if _, err := agent.InstallKey(ctx, key); err != nil {
 		log.Fatal(err)
 	}
@@ -468,11 +502,16 @@ func ExampleAgent_InstallKey() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if ring.Keys[key] == ring.NumNodes { // every server has it
-		if _, err := agent.UseKey(ctx, key); err != nil {
-			log.Fatal(err)
-		}
+	if ring.Keys[key] != ring.NumNodes {
+		log.Fatalf("only %d of %d servers have the new key", ring.Keys[key], ring.NumNodes)
 	}
+
+	requireAllAlive()
+	if _, err := agent.UseKey(ctx, key); err != nil {
+		log.Fatal(err)
+	}
+
+	requireAllAlive()
 	for old := range ring.Keys {
 		if old != key {
 			if _, err := agent.RemoveKey(ctx, old); err != nil {
@@ -480,8 +519,8 @@ func ExampleAgent_InstallKey() {
 			}
 		}
 	}
-	fmt.Println(ring)
-	// Output: 2 keys on 3 servers
+	fmt.Println(ring.NumNodes, "servers use the new key; now update server.encrypt")
+	// Output: 3 servers use the new key; now update server.encrypt
 }
 
 func ExampleAgent_ListKeys() {
@@ -571,6 +610,9 @@ func ExampleAPIError_Body() {
 	if errors.As(err, &failure) && failure.StatusCode == http.StatusConflict {
 		if err := json.Unmarshal(failure.Body(), &app); err != nil {
 			log.Fatal(err)
+		}
+		if app.Items == nil {
+			log.Fatal("the variable was deleted, or the token may not read it")
 		}
 		app.Items["color"] = "green" // and write it again, with the new index
 		fmt.Println(app.ModifyIndex, app.Items)

@@ -3,6 +3,7 @@ package docs
 import (
 	"bufio"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -10,7 +11,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -56,12 +56,11 @@ func buildShortController(t *testing.T) program {
 	return buildProgram(t, source)
 }
 
-func TestControllerLeavesReplacedServerAlone(t *testing.T) {
+func TestControllerOnlyReports(t *testing.T) {
 	controller := buildShortController(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(5))
 	cluster.Agent("server-2").Stop()
-	cluster.Agent("server-3").Stop()
-	cluster.AddServer("server-6").SetTag("id", cluster.Agent("server-2").ServerID())
+	cluster.Agent("server-3").Leave()
 
 	cmd := controller.command(t, []string{"NOMAD_ADDR=" + cluster.URL("server-1")})
 	stderr, err := cmd.StderrPipe()
@@ -70,14 +69,16 @@ func TestControllerLeavesReplacedServerAlone(t *testing.T) {
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
 
-	// The watch reports servers by name, so server-2 has had its turn once server-3 has left.
+	// After the second warning about server-2, the loop has dealt with the first one.
+	const warning = "WARN a server may be dead server=server-2.global status=failed"
 	var output strings.Builder
 	lines := bufio.NewScanner(stderr)
-	for lines.Scan() && !strings.Contains(lines.Text(), "server-3.global left") {
+	for strings.Count(output.String(), warning) < 2 && lines.Scan() {
 		fmt.Fprintln(&output, lines.Text())
 	}
-	assert.Contains(t, output.String(), "removed from Raft too server=server-2.global replacement=server-6.global")
-	statuses := memberStatuses(t, cluster.Client("server-1"))
-	assert.Equal(t, nomad.StatusFailed, statuses["server-2.global"])
-	assert.Equal(t, nomad.StatusLeft, statuses["server-3.global"])
+	assert.Contains(t, output.String(), warning)
+	assert.Contains(t, output.String(), "WARN a server may be dead server=server-3.global status=left")
+	for _, request := range cluster.Agent("server-1").Requests() {
+		assert.Equal(t, http.MethodGet, request.Method)
+	}
 }

@@ -25,10 +25,12 @@ func ExampleRun() {
 	for _, s := range report.Servers {
 		fmt.Println(s.Member.Name, s.Healthy(), s.Build)
 	}
-	fmt.Println("all is well:", report.OK())
+	// OK ignores servers that have left, which before Nomad 2.0 usually includes dead ones. Look
+	// reports them.
+	fmt.Println("the servers above are well:", report.OK())
 	// Output:
 	// server-1.global true 2.0.5
-	// all is well: true
+	// the servers above are well: true
 }
 
 func ExampleRun_partition() {
@@ -99,7 +101,7 @@ func ExampleWaitUntilSafeToStop() {
 	defer cluster.Close()
 	client := cluster.Client("server-1")
 
-	for _, name := range []string{"server-3", "server-2", "server-1"} {
+	waitUntilSafe := func() {
 		err := survey.WaitUntilSafeToStop(ctx, client, "global",
 			// Use these two options in every rolling restart. Give real servers about 30 s.
 			survey.WithAllServersChecked(),
@@ -110,14 +112,20 @@ func ExampleWaitUntilSafeToStop() {
 		if err != nil {
 			log.Fatal(err)
 		}
+	}
+	for _, name := range []string{"server-3", "server-2", "server-1"} {
+		waitUntilSafe()
 		fmt.Println("restart", name)
 		cluster.Agent(name).Stop()
 		time.AfterFunc(500*time.Millisecond, cluster.Agent(name).Start)
 	}
+	waitUntilSafe() // The last server has to come back too.
+	fmt.Println("all servers are healthy")
 	// Output:
 	// restart server-3
 	// restart server-2
 	// restart server-1
+	// all servers are healthy
 }
 
 // The agent that is asked is cut off, and knows no leader. The other servers do.

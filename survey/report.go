@@ -20,6 +20,9 @@ type Report struct {
 }
 
 // OK reports whether every server is healthy, all see the same pool, and all servers of a region name the same leader.
+//
+// It ignores servers that have left. Before Nomad 2.0, a dead server is usually listed as left, so
+// OK can be true a minute after a crash. [Look] reports such servers.
 func (r Report) OK() bool {
 	return len(r.Disagreements) == 0 && len(r.LeaderDisagreements()) == 0 &&
 		!slices.ContainsFunc(r.Servers, func(s Server) bool { return !s.OK() })

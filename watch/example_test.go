@@ -77,45 +77,29 @@ func ExampleMembers_keep() {
 	// Output: 3 members
 }
 
-// A server that stays failed is forced to leave, unless it has a replacement. A program would wait
-// for 10 minutes.
+// This loop reports a server that stays failed. A program would wait for 10 minutes. To force such
+// servers to leave, copy the program examples/reaper, which makes the necessary checks.
 func ExampleMembers_stillFailed() {
-	cluster := nomadtest.NewCluster(nomadtest.Servers(5))
+	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
 	defer cluster.Close()
 	client := cluster.Client("server-1")
-	cluster.Agent("server-2").Stop()
 	cluster.Agent("server-3").Stop()
-	// A server that starts with the data directory of a dead one has its ID.
-	cluster.AddServer("server-6").SetTag("id", cluster.Agent("server-2").ServerID())
 
 	opts := watch.Options{Interval: 20 * time.Millisecond, FailedFor: 100 * time.Millisecond}
 	for event, err := range watch.Members(context.Background(), client.Agent, opts) {
 		switch {
 		case err != nil:
 			log.Fatal(err)
-		case event.Kind != watch.StillFailed:
-		default:
-			members, err := client.Agent.Members(context.Background())
-			if err != nil {
-				fmt.Println("the members cannot be listed:", err)
-				continue
-			}
-			if replacement, ok := members.Replacement(event.After); ok {
-				fmt.Println(event.Name(), "stays, because its replacement", replacement.Name, "would be removed from Raft too")
-				continue
-			}
-			if event.Failed >= event.Alive { // A replaced server counts as failed until it is pruned.
-				fmt.Println("the agent may have lost the network")
-				continue
-			}
-			err = client.Agent.ForceLeave(context.Background(), event.Name())
-			fmt.Println(event.Name(), "is forced to leave:", err)
+		case event.Kind == watch.Outage:
+			fmt.Println("the members cannot be listed:", event.Err)
+		case event.Kind == watch.Left: // Before Nomad 2.0, a dead server is usually listed as left.
+			fmt.Println(event.Name(), "has left, or has died")
+		case event.Kind == watch.StillFailed:
+			fmt.Println(event.Name(), "is still failed, and", event.Alive, "servers are alive")
 			return
 		}
 	}
-	// Output:
-	// server-2.global stays, because its replacement server-6.global would be removed from Raft too
-	// server-3.global is forced to leave: <nil>
+	// Output: server-3.global is still failed, and 2 servers are alive
 }
 
 // The beginning and the end of an outage are events.
@@ -176,6 +160,8 @@ func ExampleHealth_guard() {
 
 	for changes := 0; ; time.Sleep(20 * time.Millisecond) { // the program's own loop
 		switch {
+		case ctx.Err() != nil:
+			return
 		case hasLeader.Load() && changes == 0:
 			fmt.Println("the program makes its first change")
 			changes++
