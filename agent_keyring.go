@@ -25,6 +25,9 @@ import (
 type Keyring struct {
 	// Keys maps each key to the number of servers that have it. Only ListKeys sets this field. Use
 	// Secret.Reveal to get the text of a key.
+	//
+	// Trim a key that you have read from a file. InstallKey accepts it with its line break, but you
+	// would not find it in this map.
 	Keys map[Secret]int
 
 	// NumNodes is the number of servers in the pool that have not failed.

@@ -26,7 +26,7 @@ type MemberStatus string
 // These are the statuses that a member can have.
 const (
 	StatusNone    MemberStatus = "none"    // the agent is a client and not a member; only Self reports this
-	StatusAlive   MemberStatus = "alive"   // the member is responding
+	StatusAlive   MemberStatus = "alive"   // the member is responding, or has crashed in the last 40 s or so
 	StatusLeaving MemberStatus = "leaving" // the member has announced that it is leaving
 	StatusLeft    MemberStatus = "left"    // the member has left, or ForceLeave has marked it as left
 	StatusFailed  MemberStatus = "failed"  // the member has stopped responding

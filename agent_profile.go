@@ -15,7 +15,8 @@ import (
 // A ProfileType selects what a profile measures.
 type ProfileType string
 
-// These are the types of profile that an agent can take.
+// These are the types of profile that an agent can take. ProfileBlock and ProfileMutex have no
+// samples, because Nomad does not record them.
 const (
 	ProfileCPU          ProfileType = "profile"      // where the agent spends CPU time
 	ProfileTrace        ProfileType = "trace"        // an execution trace, for go tool trace

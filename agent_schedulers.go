@@ -47,7 +47,7 @@ type Scheduler struct {
 	Started time.Time `json:"started"`
 
 	// Status is the state of the worker: Starting, Started, Pausing, Paused, Resuming, Stopping or
-	// Stopped.
+	// Stopped. A leader pauses three quarters of its workers.
 	Status string `json:"status"`
 
 	// WorkloadStatus says what the worker is doing, such as WaitingToDequeue, Scheduling or
@@ -124,7 +124,7 @@ func (a *Agent) SchedulerConfig(ctx context.Context) (*SchedulerConfig, error) {
 var updateSchedulerConfigEndpoint = &endpoint{name: "UpdateSchedulerConfig", method: http.MethodPut, path: "/v1/agent/schedulers/config", role: "server", acl: "agent:write", since: "1.2.4"}
 
 // UpdateSchedulerConfig changes the configuration of a server's scheduler workers until the server
-// restarts. It returns the new configuration.
+// restarts or receives SIGHUP. It returns the new configuration.
 //
 // Nomad may ignore a change to EnabledSchedulers if NumSchedulers stays the same. In that case the
 // error is ErrNotApplied.

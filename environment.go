@@ -22,6 +22,11 @@ import (
 // NOMAD_UNIX_ADDR, or before Nomad 1.10.3 ${NOMAD_SECRETS_DIR}/api.sock. If the task gets its
 // identity only as a file, add [WithTokenFile]. Nomad creates no socket if its path would be longer
 // than 107 bytes, so set NOMAD_ADDR in that case.
+//
+// A later option takes precedence even if its value is empty. For example, WithNamespace("") for a
+// flag that was not set discards NOMAD_NAMESPACE, so that writes go to the namespace "default". An
+// empty region, token or password discards its variable too. Add such an option only if its flag
+// was set.
 func FromEnvironment() Option { return fromVariables(nil) }
 
 func init() {

@@ -20,6 +20,9 @@
 // Agents redact only a few of their secrets. Every field that may hold a secret therefore has the type secret.Secret, Endpoint or
 // Setting, for which packages fmt, log/slog, encoding/json and json/v2 print "<redacted>" in place of the secret. Reveal returns what
 // the agent sent, which is also "<redacted>" if the agent redacted the value.
+//
+// Fields of plain text, such as Client.Servers, are not redacted. They show any secret that an
+// operator has put there.
 package agentconfig
 
 import (

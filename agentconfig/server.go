@@ -39,7 +39,7 @@ type Server struct {
 	// Clients.
 	HeartbeatGrace         time.Duration       // how late a heartbeat may be; default 10s
 	MinHeartbeatTTL        time.Duration       // minimum interval between heartbeats; default 10s
-	MaxHeartbeatsPerSecond float64             // target heartbeat rate across all clients; default 50
+	MaxHeartbeatsPerSecond float64             // target heartbeat rate across all clients; 0 for the default, 50
 	FailoverHeartbeatTTL   time.Duration       // heartbeat TTL after a leader election; default 5m
 	ClientIntroduction     *ClientIntroduction // introduction tokens for new clients; nil if not set (since 1.11)
 
@@ -49,7 +49,7 @@ type Server struct {
 	DefaultSchedulerConfig   *SchedulerConfig     // initial settings of a new cluster; nil if not set
 	PlanRejectionTracker     PlanRejectionTracker // handling of nodes that reject many plans
 	PlanApplyPipeline        int                  // number of plans that may wait for Raft; default 1 (since 2.0.5)
-	DeploymentQueryRateLimit float64              // deployment queries per second; default 100
+	DeploymentQueryRateLimit float64              // deployment queries per second; 0 for the default, 100
 
 	// Jobs.
 	JobDefaultPriority *int   // priority of a job that does not set one; default 50

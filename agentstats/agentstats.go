@@ -40,10 +40,12 @@ func (s Stats) MarshalJSON() ([]byte, error) { return json.Marshal(map[string]ma
 // IsLeader reports whether the agent is the leader of its region.
 func (s Stats) IsLeader() bool { return s["nomad"]["leader"] == "true" }
 
-// LeaderAddr returns the RPC address (host:port) of the region's leader, as this server knows it. It is empty if there is no leader.
+// LeaderAddr returns the Raft address (host:port) of the region's leader, as this server knows it.
+// It is empty if there is no leader, and on a client agent.
 func (s Stats) LeaderAddr() string { return s["nomad"]["leader_addr"] }
 
-// KnownRegions returns the number of regions that a server knows, including its own.
+// KnownRegions returns the number of regions that a server knows, including its own. A region
+// counts only while one of its servers is alive.
 func (s Stats) KnownRegions() int { return s.count("nomad", "known_regions") }
 
 // RaftState returns a server's Raft state: Leader, Follower or Candidate.
@@ -52,13 +54,16 @@ func (s Stats) RaftState() string { return s["raft"]["state"] }
 // RaftTerm returns a server's current Raft term.
 func (s Stats) RaftTerm() uint64 { return s.number("raft", "term") }
 
-// RaftPeers returns the number of other voters that a server knows.
+// RaftPeers returns the number of other voters that a server knows. It is 0 until the server is a
+// voter itself.
 func (s Stats) RaftPeers() int { return s.count("raft", "num_peers") }
 
-// AppliedIndex returns the index of the last Raft log entry that a server has applied.
+// AppliedIndex returns the index of the last Raft log entry that a server has applied. It can be 0
+// after a restart while there is no leader.
 func (s Stats) AppliedIndex() uint64 { return s.number("raft", "applied_index") }
 
 // CommitIndex returns the index of the last Raft log entry that a server knows to be committed, that is, stored by a quorum.
+// It can be 0 after a restart while there is no leader.
 func (s Stats) CommitIndex() uint64 { return s.number("raft", "commit_index") }
 
 // LastLogIndex returns the index of the last entry in a server's Raft log.
@@ -66,6 +71,8 @@ func (s Stats) LastLogIndex() uint64 { return s.number("raft", "last_log_index")
 
 // LastContact returns how long ago a server last heard from its leader. It is 0 on the leader itself. The bool is false if the server
 // has never heard from a leader, or if the agent is not a server.
+//
+// Nomad 1.6 and 1.7 also reset this time during an election.
 func (s Stats) LastContact() (time.Duration, bool) {
 	text := s["raft"]["last_contact"]
 	if text == "0" {
@@ -83,10 +90,12 @@ func (s Stats) KnownServers() []string {
 	return strings.FieldsFunc(s["client"]["known_servers"], func(r rune) bool { return r == ',' })
 }
 
-// Allocations returns the number of allocations on a client agent.
+// Allocations returns the number of allocations on a client agent, including those that have ended.
+// It therefore does not show that a drain is over.
 func (s Stats) Allocations() int { return s.count("client", "num_allocations") }
 
-// LastHeartbeat returns how long ago a client agent's last heartbeat succeeded.
+// LastHeartbeat returns how long ago a client agent's last heartbeat succeeded. Until one has
+// succeeded, it returns the time since the agent started.
 func (s Stats) LastHeartbeat() time.Duration { return s.duration("client", "last_heartbeat") }
 
 // HeartbeatTTL returns the time within which a client agent must send its next heartbeat.

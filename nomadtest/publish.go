@@ -8,6 +8,9 @@ import (
 )
 
 // Event is an event for Cluster.Publish to send on Nomad's event stream.
+//
+// Publish also accepts events that real agents do not send, such as those of variables before
+// Nomad 2.0, or of a CSI plugin or a leftover service that garbage collection removes.
 type Event struct {
 	// Topic is the type of the object, such as "Job". Type is the write that changed it, such as
 	// "JobRegistered".

@@ -20,7 +20,8 @@ const checkInterval = 2 * time.Second
 // It repeats [Look] until [Cluster.MayStop] returns nil. The region then has a leader and one more
 // server than its quorum requires. Every server is a voter, has caught up with the leader, reports
 // itself healthy, sees the others alive in the gossip pool, and has a valid certificate. An empty
-// region stands for all regions. Use [WithOnWait] to log why it is waiting.
+// region stands for all regions, with the exception that [Cluster.MayStop] makes for a region of one
+// server. Use [WithOnWait] to log why it is waiting.
 //
 // For a rolling restart, pass [WithAllServersChecked], and [WithMinHealthyTime] with about 30 s.
 // Without the first, a server that cannot be reached at its own address counts on its leader's report
