@@ -10,7 +10,9 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -21,6 +23,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/nomadtest"
 )
 
 // errTunnel is how a dialer for SSH reports a dead agent. It is not a *net.OpError.
@@ -75,6 +78,43 @@ func TestDialerWithPlainError(t *testing.T) {
 		assert.ErrorIs(t, err, nomad.ErrUnavailable)
 		assert.Zero(t, c.applied.Load())
 	})
+}
+
+// Retries that cannot connect reach no agent, so they leave the retry budget to later calls. Those
+// that fail on a connection use it up.
+func TestBudgetWithCustomTransport(t *testing.T) {
+	for name, connects := range map[string]bool{"no connection": false, "connection": true} {
+		withDispatchCluster(t, name, func(t *testing.T, c *dispatchCluster) {
+			plain := plainTransport()
+			var isBroken atomic.Bool
+			isBroken.Store(true)
+			custom := roundTripFunc(func(req *http.Request) (*http.Response, error) {
+				if !isBroken.Load() {
+					return plain.RoundTrip(req)
+				}
+				trace := httptrace.ContextClientTrace(req.Context())
+				trace.GetConn(req.URL.Host)
+				if connects {
+					trace.GotConn(httptrace.GotConnInfo{})
+				}
+				return nil, errTunnel
+			})
+			client := testkit.NewClient(t, nomad.WithAddress(c.first.URL()), nomad.WithHTTPClient(&http.Client{Transport: custom}))
+			var calls sync.WaitGroup
+			for range 100 {
+				calls.Go(func() { assert.ErrorIs(t, getPath(t.Context(), client, "/v1/jobs"), errTunnel) })
+			}
+			calls.Wait()
+
+			isBroken.Store(false)
+			c.first.Inject(nomadtest.Status(http.StatusServiceUnavailable, ""), nomadtest.Times(nomad.DefaultRetries))
+			if err := getPath(t.Context(), client, "/v1/jobs"); connects {
+				assert.ErrorIs(t, err, nomad.ErrUnavailable)
+			} else {
+				assert.NoError(t, err)
+			}
+		})
+	}
 }
 
 // The comment of WithHTTPClient recommends this form of error.
