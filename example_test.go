@@ -235,9 +235,9 @@ func ExampleAgent_Join() {
 	// true
 }
 
-// This removes a dead server that will never return. The checks miss a replacement that is down,
-// such as one that is rebooting. "Remove a dead server" in the guide has a complete program, which
-// also confirms the removal.
+// This removes a dead server that will never return. Make sure that it has really stopped, because a
+// server that is only cut off is listed as failed too. The checks also miss a replacement that is
+// down, such as one that is rebooting. "Remove a dead server" in the guide has a complete program.
 func ExampleAgent_ForceLeave() {
 	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
 	defer cluster.Close()
@@ -267,8 +267,12 @@ func ExampleAgent_ForceLeave() {
 	if err := client.Agent.ForceLeave(ctx, name, nomad.RemoveFromMembers()); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(name, "was forced to leave")
-	// Output: server-3.global was forced to leave
+	members, err = client.Agent.Members(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(slices.Collect(members.All())) // A real server can be listed for a moment longer.
+	// Output: [server-1.global (alive) server-2.global (alive)]
 }
 
 func ExampleAgent_Health() {

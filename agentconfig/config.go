@@ -17,7 +17,7 @@
 //
 // # Secrets
 //
-// Agents redact only a few of their secrets. Every field that may hold a secret therefore has the type secret.Secret, Endpoint or
+// Agents redact only a few of their secrets. Every field that is meant for a secret therefore has the type secret.Secret, Endpoint or
 // Setting, for which packages fmt, log/slog, encoding/json and json/v2 print "<redacted>" in place of the secret. Reveal returns what
 // the agent sent, which is also "<redacted>" if the agent redacted the value.
 //

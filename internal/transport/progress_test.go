@@ -117,6 +117,30 @@ func TestBudgetWithCustomTransport(t *testing.T) {
 	}
 }
 
+// An empty success can come from a client agent that is shutting down. If the probes after it cannot
+// connect, that agent may have exited, so the write must not be reported as a success.
+func TestEmptyResponseBeforeDialerFails(t *testing.T) {
+	withDispatchCluster(t, "write", func(t *testing.T, c *dispatchCluster) {
+		tunnel := tunnelTransport(errTunnel)
+		tunnel.DisableKeepAlives = true
+		var hasResponded atomic.Bool
+		dial := tunnel.DialContext
+		tunnel.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			if hasResponded.Load() {
+				return nil, errTunnel
+			}
+			return dial(ctx, network, address)
+		}
+		c.first.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+			hasResponded.Store(true)
+			w.Header().Set("X-Nomad-Index", "0")
+		}, nomadtest.On("/v1/job/web"))
+		client := c.connect(t, nomad.WithHTTPClient(&http.Client{Transport: tunnel}))
+		assert.ErrorIs(t, putJob(t.Context(), client), nomad.ErrOutcomeUnknown)
+		assert.True(t, hasResponded.Load())
+	})
+}
+
 // The comment of WithHTTPClient recommends this form of error.
 func TestDialerWithOpError(t *testing.T) {
 	dialErr := &net.OpError{Op: "dial", Net: "tcp", Err: errTunnel}

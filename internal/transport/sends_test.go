@@ -403,7 +403,7 @@ func TestRejectedCertificateWithCustomTransport(t *testing.T) {
 	})
 }
 
-// An agent that misses a client certificate does not read the request either.
+// An agent that requires a client certificate and gets none does not read the written request.
 func TestMissingCertificateWithCustomTransport(t *testing.T) {
 	for form, newTransport := range customTransports {
 		t.Run(form, func(t *testing.T) {
