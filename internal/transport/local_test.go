@@ -2,7 +2,9 @@ package transport_test
 
 import (
 	"context"
+	"net/http"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,8 +31,11 @@ func TestReturnToLocalAgent(t *testing.T) {
 			}
 			require.Equal(t, "client-1", name())
 
+			time.Sleep(time.Second)
 			local.Stop()
 			require.Equal(t, "server-1", name())
+			require.Equal(t, "server-1", name())
+			require.Equal(t, cluster.URL("server-1"), client.CurrentAddress())
 			assert.ErrorIs(t, getPath(t.Context(), client, "/v1/client/stats"), nomad.ErrUnavailable)
 
 			local.Start()
@@ -46,6 +51,97 @@ func TestReturnToLocalAgent(t *testing.T) {
 			assert.Equal(t, "client-1", name())
 		})
 	}
+}
+
+// These are the addresses of the first server and of the client agent in afterLocalFailover.
+const (
+	serverAddress = "http://192.0.2.1:4646"
+	localAddress  = "http://192.0.2.4:4646"
+)
+
+// A localFailover holds a Client that has switched from its stopped local agent to a server.
+type localFailover struct {
+	client *nomad.Client
+	local  *nomadtest.Agent
+	hosts  *hosts
+	log    warningLog
+}
+
+// afterLocalFailover runs a test twice, with a list of addresses and with discovery.
+func afterLocalFailover(t *testing.T, test func(*testing.T, *localFailover)) {
+	for name, option := range map[string]nomad.Option{
+		"list":      nomad.WithAddresses(localAddress, serverAddress),
+		"discovery": nomad.WithDiscovery(0),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+				cluster.Agent("server-1").Inject(registersJob, nomadtest.On("/v1/job/web"))
+				f := &localFailover{local: cluster.Agent("client-1"), hosts: hostsOf(cluster)}
+				f.client = testkit.NewClient(t, nomad.WithAddress(localAddress), option,
+					nomad.WithTransport(f.hosts.wrap), f.log.option())
+				require.Equal(t, "client-1", f.nodeName(t))
+
+				// Without this pause, the last probe would be too recent for the Client to switch.
+				time.Sleep(time.Second)
+				f.local.Stop()
+				require.Equal(t, "server-1", f.nodeName(t))
+				require.Equal(t, "server-1", f.nodeName(t))
+				require.Equal(t, serverAddress, f.client.CurrentAddress())
+				test(t, f)
+			})
+		})
+	}
+}
+
+// nodeName returns the name of the agent that answers the Client's call.
+func (f *localFailover) nodeName(t *testing.T) string {
+	self, err := f.client.Agent.Self(t.Context())
+	require.NoError(t, err)
+	return self.Config.NodeName
+}
+
+// checkNoReturn writes for a minute, and checks that the agent at the local address is probed but
+// not used.
+func (f *localFailover) checkNoReturn(t *testing.T, agent *nomadtest.Agent) {
+	var probes atomic.Int32
+	agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		probes.Add(1)
+		assert.Equal(t, http.MethodGet, r.Method, "a write has reached the local address")
+		next(w, r)
+	})
+	for range 60 {
+		time.Sleep(time.Second)
+		require.NoError(t, putJob(t.Context(), f.client))
+		require.Equal(t, serverAddress, f.client.CurrentAddress())
+	}
+	assert.NotZero(t, probes.Load())
+	assert.Equal(t, 1, f.log.count("another agent is in use"))
+}
+
+func TestReturnAfterFailover(t *testing.T) {
+	afterLocalFailover(t, func(t *testing.T, f *localFailover) {
+		f.local.Start()
+		time.Sleep(11 * time.Second)
+		assert.Equal(t, "client-1", f.nodeName(t))
+		assert.Equal(t, localAddress, f.client.CurrentAddress())
+	})
+}
+
+func TestNoReturnToAnotherCluster(t *testing.T) {
+	afterLocalFailover(t, func(t *testing.T, f *localFailover) {
+		stranger := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1)).Agent("client-1")
+		f.hosts.put(4, stranger)
+		f.checkNoReturn(t, stranger)
+	})
+}
+
+func TestNoReturnToSlowAgent(t *testing.T) {
+	afterLocalFailover(t, func(t *testing.T, f *localFailover) {
+		f.local.Start()
+		f.local.Inject(nomadtest.Delay(700 * time.Millisecond))
+		f.checkNoReturn(t, f.local)
+	})
 }
 
 func TestNoReturnToServer(t *testing.T) {

@@ -82,6 +82,41 @@ func TestDiscovery(t *testing.T) {
 	time.Sleep(5 * time.Second)
 }
 
+// TestReturnToLocalAgent restarts the client agent that is the first address of two Clients, one
+// with a list of addresses and one with discovery.
+func TestReturnToLocalAgent(t *testing.T) {
+	cluster, node := start(t)
+	clients := map[string]*nomad.Client{}
+	for name, option := range map[string]nomad.Option{
+		"list":      nomad.WithAddresses(append([]string{node.URL()}, cluster.URLs()...)...),
+		"discovery": nomad.WithDiscovery(0),
+	} {
+		client, err := node.Client(option)
+		require.NoError(t, err)
+		defer client.Close()
+		clients[name] = client
+	}
+	// awaitUseOf waits until both Clients use one of the addresses, and Self describes that agent.
+	awaitUseOf := func(addresses ...string) {
+		require.EventuallyWithT(t, func(c *assert.CollectT) {
+			for name, client := range clients {
+				self, err := client.Agent.Self(t.Context())
+				require.NoError(c, err, name)
+				assert.Contains(c, addresses, client.CurrentAddress(), name)
+				assert.Contains(c, addresses, "https://"+self.Config.AdvertiseAddrs.HTTP, name)
+			}
+		}, time.Minute, 200*time.Millisecond)
+	}
+
+	awaitUseOf(node.URL())
+	node.Stop()
+	awaitUseOf(cluster.URLs()...)
+	require.NoError(t, node.Start())
+	started := time.Now()
+	awaitUseOf(node.URL())
+	t.Logf("both Clients had returned %v after the agent was started", time.Since(started))
+}
+
 // TestStoppingAgent makes namespaces through a client agent that is stopped again and again. What has succeeded exists, and so does nothing that was denied.
 func TestStoppingAgent(t *testing.T) {
 	cluster, node := start(t)
