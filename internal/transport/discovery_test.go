@@ -64,15 +64,21 @@ func (h *hosts) wrap(next http.RoundTripper) http.RoundTripper {
 		}
 		req = req.Clone(req.Context())
 		_, req.URL.Host, _ = strings.Cut(agent.URL(), "://")
-		res, err := next.RoundTrip(req)
-		if err != nil || !strings.HasPrefix(req.URL.Path, "/v1/status/") {
-			return res, err
-		}
-		defer res.Body.Close()
-		text, err := io.ReadAll(res.Body)
-		res.Body, res.ContentLength = io.NopCloser(strings.NewReader(toHosts.Replace(string(text)))), -1
-		return res, err
+		return sendAndRewriteStatus(next, req, toHosts)
 	})
+}
+
+// sendAndRewriteStatus sends a request, and applies toHosts to a response from /v1/status/.
+func sendAndRewriteStatus(next http.RoundTripper, req *http.Request, toHosts *strings.Replacer) (*http.Response, error) {
+	res, err := next.RoundTrip(req)
+	if err != nil || !strings.HasPrefix(req.URL.Path, "/v1/status/") {
+		return res, err
+	}
+	defer res.Body.Close()
+	text, err := io.ReadAll(res.Body)
+	res.Body = io.NopCloser(strings.NewReader(toHosts.Replace(string(text))))
+	res.ContentLength = -1
+	return res, err
 }
 
 // client returns a Client that knows only the agent with number 1.
