@@ -232,6 +232,9 @@ func (c *comparison) isSame(path string, a, b reflect.Value) bool {
 	if a.Kind() == reflect.Slice && a.Len()+b.Len() == 0 || reflect.DeepEqual(a.Interface(), b.Interface()) {
 		return true
 	}
+	if setting, ok := a.Interface().(Setting); ok && setting.hasSameValue(b.Interface().(Setting)) {
+		return true
+	}
 	plainA, plainB := plain(a), plain(b)
 	if strings.Contains(plainA+plainB, show.Mark) {
 		return text(a) == text(b)

@@ -167,3 +167,41 @@ func TestDiffOfStoredConfig(t *testing.T) {
 	config.ACL.ReplicationToken, config.Consuls[0].Addr = secret.Secret{}, NewEndpoint("http://u:one@other:1")
 	assert.Len(t, Diff(stored, config), 2)
 }
+
+func TestSettingsAreComparedAsJSON(t *testing.T) {
+	configWith := func(t *testing.T, version, setting string) *Config {
+		const format = `{"Version":{"Version":%q},"Plugins":[{"Name":"docker","Config":{"gc":%s}}]}`
+		config := new(Config)
+		require.NoError(t, config.UnmarshalJSON(fmt.Appendf(nil, format, version, setting)))
+		return config
+	}
+	for name, test := range map[string]struct {
+		a, b    string
+		differs bool
+	}{
+		"order of keys":        {`[{"container":true,"image":false}]`, `[{"image":false,"container":true}]`, false},
+		"order of nested keys": {`{"a":[{"b":{"c":1,"d":2}}],"e":3}`, `{"e":3,"a":[{"b":{"d":2,"c":1}}]}`, false},
+		"spaces and escapes":   {`{"a": "\u003c"}`, `{"a":"<"}`, false},
+		"spelling of a number": {`[1.0]`, `[1]`, false},
+		"same large integer":   {`{"a":9007199254740993,"b":1}`, `{"b":1,"a":9007199254740993}`, false},
+		"redacted in a file":   {`"<redacted>"`, `[{"image":false}]`, false},
+		"changed value":        {`[{"container":true,"image":false}]`, `[{"image":true,"container":true}]`, true},
+		"changed type":         {`{"a":1}`, `{"a":"1"}`, true},
+		"additional key":       {`{"a":1}`, `{"a":1,"b":null}`, true},
+		"order of an array":    {`{"a":["x","y"]}`, `{"a":["y","x"]}`, true},
+		"large integers":       {`{"a":9007199254740992}`, `{"a":9007199254740993}`, true},
+		"duplicate keys":       {`{"a":1,"a":2}`, `{"a":3,"a":2}`, true},
+	} {
+		for _, version := range []string{"1.11.3", "1.9.7"} {
+			t.Run(name+"/"+version, func(t *testing.T) {
+				const path = "Plugins[0].Config[gc]"
+				a := configWith(t, "1.11.3", test.a)
+				b := configWith(t, version, test.b)
+				assert.Equal(t, test.differs, slices.Contains(Diff(a, b), Difference{path, "<redacted>", "<redacted>"}))
+				drifts := Drifts(map[string]*Config{"a": a, "b": b})
+				assert.Equal(t, test.differs, slices.ContainsFunc(drifts, func(d Drift) bool { return d.Path == path }))
+				assert.Equal(t, test.b, string(b.Plugins[0].Config["gc"].Reveal()))
+			})
+		}
+	}
+}

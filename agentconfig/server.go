@@ -155,6 +155,9 @@ type Search struct {
 }
 
 // Autopilot configures how servers are added to and removed from Raft. A nil pointer means that the setting is not set.
+//
+// These are the values of the agent's configuration file. They apply only when a cluster is first
+// formed, and an existing cluster ignores them.
 type Autopilot struct {
 	CleanupDeadServers      *bool         // dead servers are removed when new ones join; default true
 	LastContactThreshold    time.Duration // how long a server may go without contact with the leader and still be healthy; default 200ms

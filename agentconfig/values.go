@@ -1,12 +1,15 @@
 package agentconfig
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
 	"regexp"
 	"strings"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/secret"
@@ -66,7 +69,10 @@ func (e *Endpoint) UnmarshalText(text []byte) error {
 }
 
 // Setting is a plugin setting: a JSON value that only the plugin understands. It may contain secrets, so packages fmt, log/slog,
-// encoding/json and json/v2 print "<redacted>" in its place. Settings are comparable.
+// encoding/json and json/v2 print "<redacted>" in its place.
+//
+// Settings are comparable, but == compares their text, and agents send the keys of an object in any
+// order. [Diff] and [Drifts] compare them as JSON values.
 type Setting struct{ value secret.Secret }
 
 // Reveal returns the value as the agent sent it.
@@ -85,4 +91,17 @@ func (s Setting) MarshalText() ([]byte, error) { return s.value.MarshalText() }
 func (s *Setting) UnmarshalJSON(value []byte) error {
 	s.value = secret.New(string(value))
 	return nil
+}
+
+// hasSameValue reports whether two settings are valid JSON and hold the same value, whatever the
+// order of their keys.
+func (s Setting) hasSameValue(other Setting) bool {
+	// By default, Canonicalize rounds integers above 2^53, so different ones could become equal.
+	exactIntegers := jsontext.CanonicalizeRawInts(false)
+	a := jsontext.Value(s.Reveal())
+	b := jsontext.Value(other.Reveal())
+	if a.Canonicalize(exactIntegers) != nil || b.Canonicalize(exactIntegers) != nil {
+		return false
+	}
+	return bytes.Equal(a, b)
 }
