@@ -30,8 +30,10 @@ type options struct {
 func main() {
 	var opts options
 	flag.StringVar(&opts.updateServers, "update-servers", "", "give a client agent these RPC `addresses` of servers, separated by commas")
-	flag.StringVar(&opts.join, "join", "", "join a server to the server at this gossip `address`")
-	flag.StringVar(&opts.forceLeave, "force-leave", "", "mark the failed server with this full `name` as left")
+	flag.StringVar(&opts.join, "join", "", "join a server to the server at this gossip `address`;\n"+
+		"never join a new server that has bootstrap_expect = 1, because it can replace the cluster's data")
+	flag.StringVar(&opts.forceLeave, "force-leave", "", "mark the failed server with this full `name` as left;\n"+
+		"the check for a replacement misses one that is down, which is then removed from Raft too")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		log.Fatalf("unexpected argument %q", flag.Arg(0))

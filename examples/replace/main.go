@@ -8,9 +8,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net"
+	"net/url"
 	"os"
 	"slices"
 	"time"
@@ -20,6 +22,10 @@ import (
 	"github.com/nomad-go/nomad/survey"
 	"github.com/nomad-go/nomad/watch"
 )
+
+// errUnsafeRemoval ends the attempts to remove the old server. A later attempt would miss its
+// replacement if that happened to be down.
+var errUnsafeRemoval = errors.New("the old server cannot be removed safely")
 
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
@@ -52,16 +58,20 @@ func run(ctx context.Context, args []string) error {
 // replace joins a new server and removes the old one. It calls stop when the old one may be stopped.
 // The options tell survey.Run how to find the leader's HTTP address.
 func replace(ctx context.Context, client *nomad.Client, old, httpAddress, gossipAddress string, stop func(), opts ...survey.Option) error {
-	former, err := member(ctx, client, old)
+	members, err := client.Agent.Members(ctx)
 	if err != nil {
 		return err
 	}
+	former := member(members, old)
 	if former == nil {
 		return fmt.Errorf("%q: want the full name of a server, such as server-1.global", old)
 	}
 	// The calls of client go to any server that works. Those of this copy go to the new one.
 	added, err := survey.Direct(client, httpAddress, nomad.RoleServer, former.Region())
 	if err != nil {
+		return err
+	}
+	if err := checkPeers(ctx, client, added, *former); err != nil {
 		return err
 	}
 	if _, err := client.Agent.Join(ctx, gossipAddress); err != nil {
@@ -91,6 +101,35 @@ func replace(ctx context.Context, client *nomad.Client, old, httpAddress, gossip
 	return nil
 }
 
+// checkPeers returns an error if the new server has Raft peers, and none of them is a peer in the
+// old server's region. A server with bootstrap_expect = 1 leads a cluster of its own, and joining it
+// can replace the region's data. The check misses such a server at the address of a dead peer.
+func checkPeers(ctx context.Context, client, added *nomad.Client, old nomad.Member) error {
+	// Status.Peers needs a leader, so it would fail on a server that has not joined yet.
+	request := &nomad.Request{Path: "/v1/status/peers", Query: url.Values{"stale": {"true"}}}
+	var peers []string
+	if _, err := added.Do(ctx, request, &peers); err != nil {
+		return fmt.Errorf("reading the Raft peers of the new server: %w", err)
+	}
+	if len(peers) == 0 {
+		return nil
+	}
+	region, err := client.With(nomad.WithRegion(old.Region()))
+	if err != nil {
+		return err
+	}
+	known, err := region.Status.Peers(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(peers, func(peer string) bool { return slices.Contains(known, peer) }) {
+		return nil
+	}
+	return fmt.Errorf("%s belongs to another cluster or region, whose Raft peers are %q: "+
+		"want another server in the region of %s, started with an empty data directory and without bootstrap_expect = 1",
+		added.Address(), peers, old.Name)
+}
+
 // remove makes one attempt to remove a stopped server. It returns nil only if the server is gone
 // from the members and from Raft.
 func remove(ctx context.Context, client *nomad.Client, old nomad.Member, opts []survey.Option) error {
@@ -100,14 +139,19 @@ func remove(ctx context.Context, client *nomad.Client, old nomad.Member, opts []
 	}
 	// A follower can drop a server that the leader still lists, so both lists count.
 	for _, agent := range []*nomad.Client{leader, client} {
-		listed, err := member(ctx, agent, old.Name)
+		members, err := agent.Agent.Members(ctx)
 		if err != nil {
 			return err
 		}
+		listed := member(members, old.Name)
 		if listed == nil {
 			continue
 		}
 		if listed.Status == nomad.StatusFailed || listed.Status == nomad.StatusLeft {
+			if replacement, ok := members.Replacement(*listed); ok {
+				return fmt.Errorf("%w: %s has the ID or address of %s, and would be removed from Raft too",
+					errUnsafeRemoval, replacement.Name, old.Name)
+			}
 			if err := agent.Agent.ForceLeave(ctx, old.Name, nomad.RemoveFromMembers()); err != nil {
 				return err
 			}
@@ -145,25 +189,21 @@ func connectToLeader(ctx context.Context, client *nomad.Client, opts []survey.Op
 }
 
 // member returns the member with a name, or nil if there is none.
-func member(ctx context.Context, client *nomad.Client, name string) (*nomad.Member, error) {
-	members, err := client.Agent.Members(ctx)
-	if err != nil {
-		return nil, err
-	}
+func member(members *nomad.Members, name string) *nomad.Member {
 	for m := range members.All() {
 		if m.Name == name {
-			return &m, nil
+			return &m
 		}
 	}
-	return nil, nil
+	return nil
 }
 
-// until repeats a check until it returns nil, and logs why it does not.
+// until repeats a check until it returns nil or errUnsafeRemoval, and logs each other error.
 func until(ctx context.Context, check func() error) error {
 	for {
 		err := check()
-		if err == nil {
-			return nil
+		if err == nil || errors.Is(err, errUnsafeRemoval) {
+			return err
 		}
 		log.Print("waiting: ", err)
 		select {

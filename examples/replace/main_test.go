@@ -102,6 +102,66 @@ func TestWrongServer(t *testing.T) {
 	assert.ErrorContains(t, run(t.Context(), []string{"server-1.global"}), "want the name of the old server and")
 }
 
+// assertNoRequest checks that no agent has received a request for the path.
+func assertNoRequest(t *testing.T, cluster *nomadtest.Cluster, path string) {
+	for _, agent := range cluster.Agents() {
+		for _, request := range agent.Requests() {
+			assert.NotEqual(t, path, request.Path, agent.Name())
+		}
+	}
+}
+
+// TestRefusalBeforeJoin has new servers that have, or may have, a cluster of their own.
+func TestRefusalBeforeJoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
+		cluster.AddServer("alone", nomadtest.Unjoined(), nomadtest.Expect(1))
+		cluster.AddServer("broken", nomadtest.Unjoined()).Inject(nomadtest.Garbage(), nomadtest.On("/v1/status/peers"))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, test := range []struct{ old, added, want string }{
+			{"server-1.global", "alone", "without bootstrap_expect = 1"},
+			{"server-1.global", "broken", "reading the Raft peers of the new server"},
+			{"server-1.global", "server-4", "belongs to another cluster or region"},
+			{"server-4.eu", "server-2", "belongs to another cluster or region"},
+		} {
+			added := cluster.Agent(test.added)
+			stop := func() { t.Error("the old server is stopped") }
+			assert.ErrorContains(t, replace(ctx, cluster.Client("server-1"), test.old, added.URL(), added.SerfAddr(), stop), test.want)
+		}
+		assertNoRequest(t, cluster, "/v1/agent/join")
+	})
+}
+
+// TestJoinedServer has a new server that has joined by itself, in another region than the Client's.
+func TestJoinedServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(3, nomadtest.Region("eu")))
+		old := cluster.Agent("server-2")
+		added := cluster.AddServer("server-5", nomadtest.Region("eu"))
+		assert.NoError(t, replace(t.Context(), cluster.Client("server-1"), old.MemberName(), added.URL(), added.SerfAddr(), old.Stop))
+	})
+}
+
+// TestRenamedOldServer has an old server that comes back with its ID under another name.
+func TestRenamedOldServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		old := cluster.Agent("server-3")
+		added := cluster.AddServer("server-4", nomadtest.Unjoined())
+		stop := func() {
+			old.Stop()
+			cluster.AddServer("renamed").SetTag("id", old.ServerID())
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		err := replace(ctx, cluster.Client("server-1"), old.MemberName(), added.URL(), added.SerfAddr(), stop)
+		assert.ErrorContains(t, err, "renamed.global has the ID or address of server-3.global")
+		assert.NoError(t, ctx.Err(), "the program has kept trying")
+		assertNoRequest(t, cluster, "/v1/agent/force-leave")
+	})
+}
+
 func TestInMemory(t *testing.T) {
 	assert.NoError(t, run(t.Context(), nil))
 }
