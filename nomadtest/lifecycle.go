@@ -24,6 +24,9 @@ func (a *Agent) Stop() { a.end(failed) }
 
 // Leave stops the agent gracefully: its peers report it as left, and the leader removes it from
 // Raft.
+//
+// A real server that stops gracefully leaves Raft only with leave_on_interrupt or
+// leave_on_terminate, which are off by default.
 func (a *Agent) Leave() { a.end(left) }
 
 func (a *Agent) end(status string) {
