@@ -84,7 +84,12 @@ func (k Keyring) MarshalJSON() ([]byte, error) {
 var gossipKeyPattern = func() *regexp.Regexp {
 	const char = `(?:[A-Za-z0-9+/]|%2[BF])`
 	const end = `(?:=|%3D)`
-	return regexp.MustCompile(char + `{43}` + end + `|` + char + `{22}` + end + end + `|\b` + char + `{32}\b`)
+	// A key of 24 bytes has no padding, so it is recognized by standing alone. If it begins or ends
+	// with a plus or a slash, there is no word boundary on that side.
+	const first = `(?:\b` + char + `|[+/]|%2[BF])`
+	const last = `(?:` + char + `\b|[+/]\B)`
+	const unpadded = first + char + `{30}` + last
+	return regexp.MustCompile(char + `{43}` + end + `|` + char + `{22}` + end + end + `|` + unpadded)
 }()
 
 // keyringEndpoint returns the description of an endpoint under /v1/agent/keyring.

@@ -273,6 +273,17 @@ func TestEntryWithoutTime(t *testing.T) {
 	assert.Equal(t, "x: a=b=c", nomad.LogEntry{Message: "x", Fields: map[string]any{"a": "b=c"}}.String())
 }
 
+func TestMonitorLocation(t *testing.T) {
+	for location, want := range map[bool]string{false: "", true: "true"} {
+		agent := nomadtest.New(t).Agent("server-1")
+		stream, err := agent.Client().Agent.Monitor(t.Context(), nomad.MonitorOptions{Location: location})
+		require.NoError(t, err)
+		require.NoError(t, stream.Close())
+		require.Len(t, agent.Requests(), 1)
+		assert.Equal(t, want, agent.Requests()[0].Query.Get("log_include_location"))
+	}
+}
+
 // TestEntriesWithLocation reads entries as agents with log_include_location write them: the file and line are the field
 // @caller, in text as in JSON.
 func TestEntriesWithLocation(t *testing.T) {

@@ -2,6 +2,7 @@ package nomad_test
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"flag"
 	"fmt"
@@ -360,4 +361,45 @@ func TestProfileTime(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, "profile", string(content))
 	})
+}
+
+func TestProfileGC(t *testing.T) {
+	for gc, want := range map[bool]string{false: "", true: "gc=1"} {
+		var queries []string
+		client := testkit.NewClient(t, testkit.WithResponses(func(r *http.Request) (int, http.Header, string) {
+			queries = append(queries, r.URL.RawQuery)
+			return http.StatusOK, http.Header{}, "profile"
+		}))
+		profile, err := client.Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileHeap, GC: gc})
+		require.NoError(t, err)
+		require.NoError(t, profile.Close())
+		assert.Equal(t, []string{want}, queries)
+	}
+}
+
+func TestHostAddressAddr(t *testing.T) {
+	for _, address := range []string{"10.0.0.1", "fe80::1"} {
+		assert.Equal(t, netip.MustParseAddr(address), nomad.HostAddress{"address": address, "mask_bits": "8"}.Addr())
+	}
+	assert.False(t, nomad.HostAddress{"address": "eth0"}.Addr().IsValid())
+	assert.False(t, nomad.HostAddress(nil).Addr().IsValid())
+}
+
+func TestKeyringMessagesAreRedacted(t *testing.T) {
+	for _, size := range []int{16, 24, 32} {
+		// In base64, these bytes give keys that begin and end with a letter, a plus and a slash.
+		for _, pattern := range []string{"key", "\xfb\xef\xbe", "\xff"} {
+			key := base64.StdEncoding.EncodeToString([]byte(strings.Repeat(pattern, size)[:size]))
+			body := fmt.Sprintf(`{"Messages":{"server-1.global":"the key %s is unknown"},"NumNodes":1}`, key)
+			agent := testkit.NewClient(t, testkit.WithResponse(http.StatusOK, body)).Agent
+			want := map[string]string{"server-1.global": "the key <redacted> is unknown"}
+
+			ring, err := agent.ListKeys(t.Context())
+			require.NoError(t, err)
+			assert.Equal(t, want, ring.Messages)
+			ring, err = agent.UseKey(t.Context(), nomad.NewSecret(key))
+			require.NoError(t, err)
+			assert.Equal(t, want, ring.Messages)
+		}
+	}
 }

@@ -474,3 +474,13 @@ func TestStatus429(t *testing.T) {
 	assert.ErrorIs(t, err, nomad.ErrTooManyRequests)
 	assert.Nil(t, res)
 }
+
+func TestDoRequiresPointer(t *testing.T) {
+	client := testkit.Serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the write was sent") }))
+	for name, out := range map[string]any{"struct {}": struct{}{}, "map[string]int": map[string]int{}, "*int": (*int)(nil)} {
+		res, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs"}, out)
+		assert.Nil(t, res)
+		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+		assert.ErrorContains(t, err, "out is "+name+": want a pointer")
+	}
+}

@@ -245,3 +245,39 @@ func TestResponseThatDoesNotEnd(t *testing.T) {
 		assert.ErrorContains(t, err, "it had not ended after 3 bytes; read a stream with HTTPClient")
 	})
 }
+
+// TestTimeoutMethod checks the method Timeout, which os.IsTimeout and url.Error call without
+// unwrapping the error.
+func TestTimeoutMethod(t *testing.T) {
+	throughHTTPClient := func(method string) func(context.Context, *nomad.Client) error {
+		return func(ctx context.Context, client *nomad.Client) error { return readAll(ctx, client, method, "/v1/jobs") }
+	}
+	for name, call := range map[string]func(context.Context, *nomad.Client) error{
+		"read":                     func(ctx context.Context, client *nomad.Client) error { return getPath(ctx, client, "/v1/jobs") },
+		"write":                    putJob,
+		"read through HTTPClient":  throughHTTPClient(http.MethodGet),
+		"write through HTTPClient": throughHTTPClient(http.MethodPut),
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				for _, test := range []struct {
+					fault     nomadtest.Fault
+					deadline  time.Duration
+					isTimeout bool
+				}{
+					{nomadtest.Stall(), time.Second, true},
+					{nomadtest.Stall(), time.Hour, true}, // This is longer than the Client's timeout.
+					{nomadtest.Reset(), time.Hour, false},
+				} {
+					agent := nomadtest.New(t).Agent("server-1")
+					agent.Inject(test.fault)
+					ctx, cancel := context.WithTimeout(t.Context(), test.deadline)
+					err := call(ctx, agent.Client())
+					cancel()
+					require.Error(t, err)
+					assert.Equal(t, test.isTimeout, os.IsTimeout(err), err)
+				}
+			})
+		})
+	}
+}
