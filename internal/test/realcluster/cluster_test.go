@@ -86,6 +86,13 @@ func TestDiscovery(t *testing.T) {
 // with a list of addresses and one with discovery.
 func TestReturnToLocalAgent(t *testing.T) {
 	cluster, node := start(t)
+	// A client agent is healthy before it has registered, but until then it names no servers.
+	direct, err := node.Client(nomad.WithTimeout(time.Minute))
+	require.NoError(t, err)
+	defer direct.Close()
+	_, err = direct.Status.Peers(t.Context())
+	require.NoError(t, err)
+
 	clients := map[string]*nomad.Client{}
 	for name, option := range map[string]nomad.Option{
 		"list":      nomad.WithAddresses(append([]string{node.URL()}, cluster.URLs()...)...),
