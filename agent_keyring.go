@@ -89,7 +89,9 @@ var gossipKeyPattern = func() *regexp.Regexp {
 	const first = `(?:\b` + char + `|[+/]|%2[BF])`
 	const last = `(?:` + char + `\b|[+/]\B)`
 	const unpadded = first + char + `{30}` + last
-	return regexp.MustCompile(char + `{43}` + end + `|` + char + `{22}` + end + end + `|` + unpadded)
+	// The match of a padded key includes any base64 characters before it. Otherwise an unpadded match
+	// could start at those characters, and leave the end of the key visible.
+	return regexp.MustCompile(char + `{43,}` + end + `|` + char + `{22,}` + end + end + `|` + unpadded)
 }()
 
 // keyringEndpoint returns the description of an endpoint under /v1/agent/keyring.

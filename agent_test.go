@@ -403,3 +403,12 @@ func TestKeyringMessagesAreRedacted(t *testing.T) {
 		}
 	}
 }
+
+// TestKeyAfterSlashIsRedacted has a long key whose start, with the slash, looks like a shorter key.
+func TestKeyAfterSlashIsRedacted(t *testing.T) {
+	key := strings.Repeat("a", 31) + "+" + strings.Repeat("Q", 11) + "="
+	client := testkit.NewClient(t, testkit.WithResponse(http.StatusBadRequest, "no key at /"+key))
+	_, err := client.Agent.ListKeys(t.Context())
+	require.ErrorContains(t, err, "<redacted>")
+	assert.NotContains(t, err.Error(), "QQ")
+}
