@@ -43,6 +43,9 @@ type namedCluster struct {
 	// While onlyLastRecord is set, every connection to serviceHost goes to the last record.
 	onlyLastRecord atomic.Bool
 
+	// hung is the server that answers no request, or nil.
+	hung atomic.Pointer[nomadtest.Agent]
+
 	// options holds the options that connect a Client to this network.
 	options []nomad.Option
 
@@ -57,6 +60,9 @@ func withNamedCluster(t *testing.T, name string, servers nomadtest.Option, test 
 			synctest.Test(t, func(t *testing.T) {
 				c := &namedCluster{Cluster: nomadtest.New(t, servers)}
 				c.hosts = hostsOf(c.Cluster)
+				for _, server := range c.Agents() {
+					server.Inject(c.stallIfHung(server))
+				}
 				c.records = []string{"192.0.2.1:4646", "192.0.2.2:4646", "192.0.2.3:4646"}
 				c.options = []nomad.Option{nomad.WithAddress(serviceAddress), nomad.WithTransport(c.wrap), c.log.option()}
 				if conns == "pool" {
@@ -138,20 +144,15 @@ func (c *namedCluster) readSlowly(t *testing.T, client *nomad.Client) {
 	}
 }
 
-// hangAtNextCall makes the server that gets the next request for jobs hang from then on.
-func (c *namedCluster) hangAtNextCall() {
-	var hung atomic.Pointer[nomadtest.Agent]
-	for _, server := range c.Agents() {
-		server.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-			if strings.HasPrefix(r.URL.Path, "/v1/job") {
-				hung.CompareAndSwap(nil, server)
-			}
-			if hung.Load() == server {
-				nomadtest.Stall()(w, r, next)
-				return
-			}
-			next(w, r)
-		})
+// stallIfHung returns the fault that makes a hung server silent. It has to be the server's first
+// fault, or another one could still respond.
+func (c *namedCluster) stallIfHung(server *nomadtest.Agent) nomadtest.Fault {
+	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		if c.hung.Load() == server {
+			nomadtest.Stall()(w, r, next)
+			return
+		}
+		next(w, r)
 	}
 }
 
@@ -162,7 +163,7 @@ func (c *namedCluster) removeThirdPeer() {
 	}
 }
 
-// hangAtThirdServer leads the next read to the third server, which hangs from then on. The name then
+// hangAtThirdServer leads the next call to the third server, which hangs from then on. The name then
 // starts again with its first record, so that its next probe reaches a healthy server.
 func (c *namedCluster) hangAtThirdServer() {
 	c.onlyLastRecord.Store(true)
@@ -170,9 +171,9 @@ func (c *namedCluster) hangAtThirdServer() {
 	server.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 		c.onlyLastRecord.Store(false)
 		c.dials.Store(0)
-		server.Inject(nomadtest.Stall())
+		c.hung.Store(server)
 		nomadtest.Stall()(w, r, next)
-	}, nomadtest.On("/v1/jobs"))
+	}, nomadtest.On("/v1/jobs", "/v1/job/web"))
 }
 
 // checkReads reads for several minutes while a server hangs. Exactly one read has to meet that
@@ -198,7 +199,21 @@ func TestNameWithHungServer(t *testing.T) {
 		withNamedCluster(t, roles+"/read", servers, func(t *testing.T, c *namedCluster) {
 			client := c.connect(t, nomad.WithDiscovery(0))
 			c.readSlowly(t, client)
-			c.hangAtNextCall()
+			c.hangAtThirdServer()
+			c.checkReads(t, client)
+		})
+
+		withNamedCluster(t, roles+"/read soon after a probe", servers, func(t *testing.T, c *namedCluster) {
+			client := c.connect(t, nomad.WithDiscovery(0))
+			c.readSlowly(t, client)
+			// With these records, no probe of the name reaches the hung server in time.
+			c.records = append(slices.Repeat(c.records[:2], 50), c.records[2])
+			time.Sleep(time.Minute)
+			c.onlyLastRecord.Store(true)
+			c.Agents()[2].Inject(nomadtest.Delay(time.Second), nomadtest.On("/v1/jobs"), nomadtest.Times(1))
+			require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+			time.Sleep(time.Second)
+			c.hangAtThirdServer()
 			c.checkReads(t, client)
 		})
 
@@ -214,32 +229,82 @@ func TestNameWithHungServer(t *testing.T) {
 		withNamedCluster(t, roles+"/write", servers, func(t *testing.T, c *namedCluster) {
 			client := c.connect(t, nomad.WithDiscovery(0))
 			c.readSlowly(t, client)
-			c.hangAtNextCall()
+			c.hangAtThirdServer()
 			result := make(chan error)
 			go func() { result <- putJob(t.Context(), client) }()
 			time.Sleep(2500 * time.Millisecond)
 			assert.NotEqual(t, serviceAddress, client.CurrentAddress())
-			assert.ErrorIs(t, <-result, nomad.ErrOutcomeUnknown)
+			err := <-result
+			assert.ErrorIs(t, err, nomad.ErrOutcomeUnknown)
+			assert.ErrorIs(t, err, context.DeadlineExceeded)
 			assert.Len(t, c.sentWhere(func(req *http.Request) bool { return req.Method != http.MethodGet }), 1)
 		})
 	}
 }
 
-// TestNoReturnToNameThatHangs has a name of one server and one former peer. Both are client agents
-// too, so the name looks like a local agent.
-func TestNoReturnToNameThatHangs(t *testing.T) {
-	withNamedCluster(t, "two records", nomadtest.Both(3), func(t *testing.T, c *namedCluster) {
+// TestNoReturnToNameOfServers has servers that are client agents too, so their name looks like a
+// local agent.
+func TestNoReturnToNameOfServers(t *testing.T) {
+	withNamedCluster(t, "one server and one former peer", nomadtest.Both(3), func(t *testing.T, c *namedCluster) {
 		c.records = c.records[1:]
 		c.removeThirdPeer()
 		client := c.connect(t, nomad.WithDiscovery(0))
 		c.readSlowly(t, client)
 		c.hangAtThirdServer()
+		c.checkReads(t, client)
+	})
+
+	withNamedCluster(t, "its only server leaves Raft during the probe", nomadtest.Both(3), func(t *testing.T, c *namedCluster) {
+		c.records = []string{"198.51.100.1:4646", "198.51.100.2:4646", "192.0.2.3:4646"}
+		client := c.connect(t, nomad.WithDiscovery(0))
+		c.readSlowly(t, client)
+		c.hangAtThirdServer()
+		time.AfterFunc(250*time.Millisecond, c.removeThirdPeer)
 		for range 2 {
 			require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
 		}
 		assert.Equal(t, 1, c.log.count("another agent is in use"))
-		assert.NotEqual(t, serviceAddress, client.CurrentAddress())
 	})
+
+	withNamedCluster(t, "no discovery", nomadtest.Both(3), func(t *testing.T, c *namedCluster) {
+		client := c.connect(t, nomad.WithAddresses(serviceAddress, "192.0.2.1:4646"))
+		c.readSlowly(t, client)
+		c.leaveName(t, client)
+		for range 10 {
+			time.Sleep(11 * time.Second)
+			require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+			require.NotEqual(t, serviceAddress, client.CurrentAddress())
+		}
+	})
+}
+
+// leaveName makes the third server hang, and leads the name there until the Client has switched.
+func (c *namedCluster) leaveName(t *testing.T, client *nomad.Client) {
+	c.onlyLastRecord.Store(true)
+	defer c.onlyLastRecord.Store(false)
+	c.hung.Store(c.Agents()[2])
+	require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+	require.NotEqual(t, serviceAddress, client.CurrentAddress())
+}
+
+func TestReturnToName(t *testing.T) {
+	for name, records := range map[string][]string{
+		"one agent with both roles": {"192.0.2.3:4646"},
+		"load balancer":             {"198.51.100.2:4646", "198.51.100.3:4646"},
+	} {
+		withNamedCluster(t, name, nomadtest.Both(3), func(t *testing.T, c *namedCluster) {
+			c.records = records
+			client := c.connect(t, nomad.WithDiscovery(0))
+			c.readSlowly(t, client)
+			c.leaveName(t, client)
+			c.hung.Store(nil)
+			for range 3 {
+				time.Sleep(11 * time.Second)
+				require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
+			}
+			assert.Equal(t, serviceAddress, client.CurrentAddress())
+		})
+	}
 }
 
 func TestNameOfHealthyServers(t *testing.T) {
