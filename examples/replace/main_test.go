@@ -3,6 +3,8 @@ package main
 import (
 	"context"
 	"fmt"
+	"log"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,6 +36,64 @@ func TestReplace(t *testing.T) {
 		}
 		assert.Equal(t, []string{"server-4.global (alive)", "server-5.global (alive)", "server-6.global (alive)"}, names)
 	})
+}
+
+// TestLateToken has a new server that is healthy before it has received the ACL token. The two
+// messages are those of Nomad 1.11.3 and 1.6.3.
+func TestLateToken(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	for _, message := range []string{"Permission denied", "ACL token not found"} {
+		synctest.Test(t, func(t *testing.T) {
+			var logged strings.Builder
+			log.SetOutput(&logged)
+			cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+			old := cluster.Agent("server-3")
+			added := cluster.AddServer("server-4", nomadtest.Unjoined())
+			refusal := added.Inject(nomadtest.Status(403, message), nomadtest.On("self"), nomadtest.For(time.Minute))
+			began := time.Now()
+			stop := func() {
+				assert.GreaterOrEqual(t, time.Since(began), time.Minute, "the old server is stopped too early")
+				old.Stop()
+			}
+
+			err := replace(t.Context(), cluster.Client("server-1"), old.MemberName(), added.URL(), added.SerfAddr(), stop)
+			require.NotZero(t, refusal.Hits())
+			require.NoError(t, err)
+			assert.Regexp(t, "waiting: .*/v1/agent/self: 403 "+message, logged.String())
+			assert.Contains(t, logged.String(), "server-4.global has replaced server-3.global")
+		})
+	}
+}
+
+// TestNoWaitForToken has errors of the new server that do not end when it receives the token.
+func TestNoWaitForToken(t *testing.T) {
+	for name, test := range map[string]struct {
+		token string
+		fault nomadtest.Fault
+		want  error
+	}{
+		"the token lacks agent:read": {nomadtest.NodeReadToken, nil, nomad.ErrPermissionDenied},
+		"the response is invalid":    {nomadtest.ManagementToken, nomadtest.Garbage(), nomad.ErrInvalidResponse},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+				added := cluster.AddServer("server-4", nomadtest.Unjoined())
+				if test.fault != nil {
+					added.Inject(test.fault, nomadtest.On("self"))
+				}
+				client := cluster.Client("server-1", nomad.WithToken(test.token))
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				stop := func() { t.Error("the old server is stopped") }
+
+				err := replace(ctx, client, "server-3.global", added.URL(), added.SerfAddr(), stop)
+				assert.ErrorIs(t, err, test.want)
+				assert.ErrorContains(t, err, added.URL()+"/v1/agent/self")
+				assert.NoError(t, ctx.Err(), "the program has kept trying")
+			})
+		})
+	}
 }
 
 // TestOldServerLingers checks that the replacement is not reported while the new server has dropped
