@@ -21,6 +21,9 @@ func useOwnCompletionScripts(completion *cli.Command) {
 	completion.Hidden = false
 	completion.ShellComplete = complete
 	completion.Usage = "a script for the command-line completion of a shell"
+	// Package cli advises source <(...), which loads nothing in bash 3.2, the version in macOS.
+	completion.Description = strings.Replace(completion.Description,
+		"source <(nomadops completion bash)", `eval "$(nomadops completion bash)"`, 1)
 	for _, shell := range completion.Commands {
 		shell.Action = func(context.Context, *cli.Command) error {
 			script, err := completionScripts.ReadFile("completion/nomadops." + shell.Name)
