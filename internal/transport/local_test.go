@@ -144,6 +144,19 @@ func TestNoReturnToSlowAgent(t *testing.T) {
 	})
 }
 
+// The local agent responds promptly and names the region's servers, but it sees no leader.
+func TestNoReturnToAgentWithoutLeader(t *testing.T) {
+	afterLocalFailover(t, func(t *testing.T, f *localFailover) {
+		f.local.Start()
+		noLeader := f.local.Inject(nomadtest.Status(200, `""`), nomadtest.On("/v1/status/leader"))
+		f.checkNoReturn(t, f.local)
+
+		noLeader.Remove()
+		time.Sleep(11 * time.Second)
+		assert.Equal(t, "client-1", f.nodeName(t))
+	})
+}
+
 func TestNoReturnToServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, client := three(t)
