@@ -197,13 +197,31 @@ func TestLogStalledLater(t *testing.T) {
 	assert.Equal(t, 60, int(events[1].Since.Sub(w.began).Seconds()))
 }
 
-// TestLogOpensAgain has an agent that ends every log at once.
+// TestLogOpensAgain has an agent that ends 100 logs at once. The next log stays open, because the
+// pauses are random, and the deadline could otherwise fall between a request and its response.
 func TestLogOpensAgain(t *testing.T) {
-	w := &wire{streams: []func(*stream){func(s *stream) { s.beat(); s.log("x") }}}
-	reported, _, end := w.play(t, 100*time.Second, nomad.MonitorOptions{})
+	const ended = 100
+	w := &wire{}
+	var want []watch.Kind
+	for range ended {
+		w.streams = append(w.streams, func(s *stream) { s.beat(); s.log("x") })
+		want = append(want, watch.Entry, watch.Outage, watch.OutageOver)
+	}
+	w.streams = append(w.streams, lasting())
+	_, events, end := w.play(t, 2*time.Minute, nomad.MonitorOptions{})
 	assert.Equal(t, context.DeadlineExceeded, end)
-	assert.InDelta(t, 100, len(w.requests), 5, "every second")
-	assert.InDelta(t, 3*len(w.requests), len(reported), 3)
+
+	var got []watch.Kind
+	for _, event := range events {
+		got = append(got, event.Kind)
+	}
+	require.Equal(t, want, got)
+	require.Len(t, w.requests, ended+1)
+	for i := range ended {
+		outage := events[3*i+1].Time.Sub(w.began)
+		assert.InDelta(t, time.Second, w.requests[i+1]-outage, float64(100*time.Millisecond), "pause %d", i)
+	}
+	assert.InDelta(t, ended, w.requests[ended].Seconds(), 5, "every second")
 }
 
 // TestLogRefused has agents that refuse a log, or cannot be reached. That is an outage, and the log begins when they accept it.
