@@ -45,7 +45,7 @@ import (
 // Agents report some durations twice: X is the value in use, and XHCL is the value from the configuration file. If the file does not
 // set it, XHCL is zero or the default. Both fields are decoded as durations.
 //
-// In a 32-bit program, a number that does not fit an int is zero in its field and for [Diff].
+// In a 32-bit program, a number that does not fit its int field is zero in that field and for [Diff].
 type Config struct {
 	// Identity.
 	Region     string  // region; default global
