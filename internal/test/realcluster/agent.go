@@ -49,6 +49,9 @@ func (a *Agent) Client(opts ...nomad.Option) (*nomad.Client, error) {
 	return a.cluster.Client(append([]nomad.Option{nomad.WithAddress(a.URL())}, opts...)...)
 }
 
+// DataDir returns the agent's data directory.
+func (a *Agent) DataDir() string { return a.file(".data") }
+
 func (a *Agent) file(extension string) string {
 	return filepath.Join(a.cluster.folder, a.Name+extension)
 }
@@ -65,7 +68,7 @@ func (a *Agent) configure(n int) error {
 	}
 	config := block{
 		"name":                 a.Name,
-		"data_dir":             a.file(".data"),
+		"data_dir":             a.DataDir(),
 		"bind_addr":            a.IP,
 		"advertise":            block{"http": a.IP, "rpc": a.IP, "serf": a.IP},
 		"ports":                block{"http": HTTPPort, "rpc": RPCPort, "serf": SerfPort},
@@ -75,15 +78,27 @@ func (a *Agent) configure(n int) error {
 		"consul": block{"address": fmt.Sprint(a.IP, ":", unusedPort), "auto_advertise": false, "server_auto_join": false, "client_auto_join": false},
 	}
 	if a.role == nomad.RoleServer {
-		config["server"] = block{
+		server := block{
 			"enabled": true, "bootstrap_expect": 3,
 			"num_schedulers": 0, // jobs are only counted
 			"server_join":    block{"retry_join": others(SerfPort), "retry_interval": "1s"},
 		}
+		if c.options.Tasks {
+			server["num_schedulers"] = 1
+			// A node must keep its tasks even if a busy machine is slow to restart it.
+			server["heartbeat_grace"] = "2m"
+		}
+		config["server"] = server
 	} else {
+		// The agent's own address is left out. If it tried that one first, it would wait for up to
+		// 30 s before it tried to register again.
+		servers := others(RPCPort)[:n-1]
 		config["client"] = block{
-			"enabled": true, "servers": others(RPCPort), "network_interface": "lo",
+			"enabled": true, "servers": servers, "network_interface": "lo",
 			"options": block{"fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean,consul,vault,cni"}, // these ask other hosts
+		}
+		if c.options.Tasks {
+			config["plugin"] = []block{{"raw_exec": []block{{"config": []block{{"enabled": true}}}}}}
 		}
 	}
 	if c.options.TLS {
@@ -114,6 +129,7 @@ func (a *Agent) Start() error {
 	defer log.Close()
 	process := exec.Command(a.cluster.options.Binary, "agent", "-config", a.file(".json"))
 	process.Env = []string{"PATH=" + os.Getenv("PATH"), "DOCKER_HOST=unix:///nowhere/docker.sock"} // or it would stop the containers of other agents
+	process.Env = append(process.Env, a.marker())
 	process.Stdout, process.Stderr = log, log
 	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // for a test that is killed
 	if err := process.Start(); err != nil {

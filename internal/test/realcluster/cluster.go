@@ -31,6 +31,10 @@ type Options struct {
 	Binary string // of Nomad
 	TLS    bool   // mutual TLS, with certificates from "nomad tls cert create"
 	ACLs   bool
+
+	// Tasks makes the servers schedule jobs, and lets client agents run them with the driver
+	// raw_exec. Tasks outlive their agent, so the caller must remove its jobs before Close.
+	Tasks bool
 }
 
 // Cluster is the region global. It is safe for concurrent use.
@@ -45,7 +49,13 @@ type Cluster struct {
 
 // Start starts three servers, and waits until all of them see a leader.
 func Start(ctx context.Context, options Options) (*Cluster, error) {
-	folder, err := os.MkdirTemp("", "realcluster-")
+	parent := os.TempDir()
+	if options.Tasks {
+		// Nomad gives a task no socket if the path would be longer than 107 bytes, which leaves no
+		// room for a longer TMPDIR.
+		parent = "/tmp"
+	}
+	folder, err := os.MkdirTemp(parent, "realcluster-")
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +107,7 @@ func (c *Cluster) createCertificates(ctx context.Context) error {
 // AddServer starts another server, which joins the others. It does not wait for that.
 func (c *Cluster) AddServer() (*Agent, error) { return c.add(nomad.RoleServer) }
 
-// AddClient starts a client agent, which takes the privileges that Nomad requires for that. It does not wait for it.
+// AddClient starts a client agent. It does not wait for it.
 func (c *Cluster) AddClient() (*Agent, error) { return c.add(nomad.RoleClient) }
 
 func (c *Cluster) add(role nomad.Role) (*Agent, error) {
