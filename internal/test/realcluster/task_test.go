@@ -64,7 +64,7 @@ func TestTaskSocketDuringRestart(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist, "a stopped agent must have removed the socket")
 	pids, err := node.Processes()
 	require.NoError(t, err)
-	require.NotEmpty(t, pids, "the task must outlive its agent")
+	require.NotEmpty(t, pids, "the check for remaining processes must be able to find those of a task")
 
 	// The agent stays down for longer than the 2 s for which any temporary failure is retried.
 	var restart sync.WaitGroup
