@@ -142,8 +142,12 @@ func newFrameReader(s *stream, body io.Reader, isLive bool) *frameReader {
 
 func (f *frameReader) Read(p []byte) (int, error) {
 	for len(f.unread) == 0 {
-		if err := f.next(); err != nil {
-			return 0, publicError(err)
+		err := f.next()
+		if err == io.EOF {
+			return 0, io.EOF
+		}
+		if err != nil {
+			return 0, f.stream.request.error(err)
 		}
 	}
 	n := copy(p, f.unread)
@@ -151,7 +155,8 @@ func (f *frameReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next reads the next frame and stores its text in f.unread.
+// next reads the next frame and stores its text in f.unread. It does not add a description of the
+// request to its errors, because Client.send does that for the first frame, and Read for the others.
 func (f *frameReader) next() error {
 	f.stream.watchdog.Await()
 	defer f.stream.watchdog.Arrived()
@@ -174,6 +179,7 @@ func (f *frameReader) error(err error) error {
 	}
 	switch {
 	case f.stream.watchdog.Err() != nil:
+		err = f.stream.watchdog.Err()
 	case f.limited.N == 0:
 		err = fmt.Errorf("%w: a frame is larger than %d bytes", ErrInvalidResponse, maxFrame)
 	case err == io.EOF && !f.isLive:
@@ -185,7 +191,7 @@ func (f *frameReader) error(err error) error {
 	default:
 		err = fmt.Errorf("%w: the connection was lost: %w: %w", lost, io.ErrUnexpectedEOF, err)
 	}
-	return f.stream.error(err)
+	return err
 }
 
 // messageError returns the error for a stream that contains other text instead of a frame. That
@@ -199,5 +205,5 @@ func (f *frameReader) messageError(err error) error {
 		// error type. It is converted to an APIError later.
 		return r.call.NewError(http.StatusInternalServerError, text, kinds...)
 	}
-	return r.error(fmt.Errorf("%w: in place of a frame the log has %.200q: %w", ErrInvalidResponse, text, err))
+	return fmt.Errorf("%w: in place of a frame the log has %.200q: %w", ErrInvalidResponse, text, err)
 }

@@ -375,3 +375,70 @@ func TestCloseWhileReading(t *testing.T) {
 		require.ErrorIs(t, err, nomad.ErrClosed)
 	}
 }
+
+// TestStreamErrorsNameRequestOnce breaks each kind of stream, before and after its first data.
+func TestStreamErrorsNameRequestOnce(t *testing.T) {
+	frame := testkit.Frame("a\n")
+	dies := func(text string) http.Handler {
+		return logAgent(func(w io.Writer, flush func(), _ <-chan struct{}) {
+			io.WriteString(w, text)
+			flush()
+			panic(http.ErrAbortHandler)
+		})
+	}
+	stalls := func(text string) http.Handler {
+		return logAgent(func(w io.Writer, flush func(), gone <-chan struct{}) {
+			io.WriteString(w, text)
+			flush()
+			<-gone
+		})
+	}
+	var (
+		ended       = nomad.ErrStreamEnded
+		invalid     = nomad.ErrInvalidResponse
+		stalled     = nomad.ErrStreamStalled
+		unavailable = nomad.ErrUnavailable
+	)
+	for name, test := range map[string]struct {
+		agent http.Handler
+
+		// These are the errors of a live log, a stored log and a profile.
+		live, stored, profile error
+	}{
+		"no body":              {logOf(""), ended, invalid, unavailable},
+		"half a frame":         {logOf(frame[:12]), ended, invalid, nil},
+		"not JSON":             {logOf("oops"), invalid, invalid, nil},
+		"too large a frame":    {logOf(`{"Data":"` + strings.Repeat("QUJD", 1<<18)), invalid, invalid, nil},
+		"a message":            {logOf("No path to node"), unavailable, unavailable, nil},
+		"dies":                 {dies(""), ended, invalid, invalid},
+		"stalls":               {stalls(""), stalled, stalled, stalled},
+		"ends after a frame":   {logOf(frame), ended, nil, nil},
+		"text after a frame":   {logOf(frame + "oops"), invalid, invalid, nil},
+		"dies after a frame":   {dies(frame), ended, invalid, invalid},
+		"stalls after a frame": {stalls(frame), stalled, stalled, stalled},
+	} {
+		testkit.InBubble(t, name, test.agent, func(t *testing.T, client *nomad.Client) {
+			read := func(stream io.ReadCloser, err error) error {
+				if err != nil {
+					return err
+				}
+				defer stream.Close()
+				_, err = io.Copy(io.Discard, stream)
+				return err
+			}
+			check := func(want, err error) {
+				t.Helper()
+				if want == nil {
+					assert.NoError(t, err)
+					return
+				}
+				require.ErrorIs(t, err, want)
+				assert.Equal(t, 1, strings.Count(err.Error(), "GET "+client.Address()+"/v1/agent/"), "%v", err)
+			}
+			ctx := t.Context()
+			check(test.live, read(client.Agent.Monitor(ctx, nomad.MonitorOptions{Target: nomad.OnNode("id")})))
+			check(test.stored, read(client.Agent.MonitorExport(ctx, nomad.MonitorExportOptions{OnDisk: true})))
+			check(test.profile, read(client.Agent.Profile(ctx, nomad.ProfileOptions{Type: nomad.ProfileHeap})))
+		})
+	}
+}
