@@ -166,6 +166,22 @@ func TestStall(t *testing.T) {
 	})
 }
 
+// TestStallIsNoDecodingError checks that the error gives the reason why the log was canceled, and
+// not the JSON decoder's failure that follows from it.
+func TestStallIsNoDecodingError(t *testing.T) {
+	silent := logAgent(func(w io.Writer, flush func(), gone <-chan struct{}) {
+		io.WriteString(w, testkit.Frame("a\n"))
+		flush()
+		<-gone
+	})
+	testkit.InBubble(t, "Monitor", silent, func(t *testing.T, client *nomad.Client) {
+		stream, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+		require.NoError(t, err)
+		_, err = collect(t, stream)
+		assert.ErrorContains(t, err, "/v1/agent/monitor: the stream has stalled")
+	})
+}
+
 // TestMessageBeforeStall reads a message of an agent that keeps the connection open after it.
 func TestMessageBeforeStall(t *testing.T) {
 	for message, want := range map[string]string{
