@@ -46,8 +46,9 @@ import (
 // returns are not retried, and use only the credentials and TLS settings of config. A token from an
 // option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
 //
-// Calls have no timeout, so give them a context. Event streams and followed logs end when the
-// client switches to another agent.
+// Calls have no timeout, so give them a context. As an exception, the renewal of a lock times out
+// after the lock's TTL. Event streams and followed logs end when the client switches to another
+// agent.
 func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	if config == nil {
 		return nil, fmt.Errorf("%w: failover.NewClient: the config is nil", nomad.ErrInvalidArgument)
