@@ -113,14 +113,17 @@ func (c savedConfig) deletedPrefix(path string) string {
 
 // saveBaseline implements diff -write. It writes the configurations of the servers, without their
 // secrets, to a file that loadBaseline can read.
-func saveBaseline(path string, replace bool, servers []survey.Server, out *printer) error {
+func saveBaseline(path string, replace bool, cluster *survey.Cluster, out *printer) error {
 	configs := map[string]any{}
-	for _, server := range servers {
+	for _, server := range cluster.Report.Servers {
 		if server.Self != nil {
 			configs[server.Member.Name] = server.Self.Config.Redacted()
 		}
 	}
 	if len(configs) == 0 {
+		for _, line := range requestFailures(cluster) {
+			out.note("%s", line)
+		}
 		return errors.New("no server sent its configuration, so no baseline was written")
 	}
 	err := out.createFile(path, replace, func(w io.Writer) error {

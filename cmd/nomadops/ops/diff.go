@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/urfave/cli/v3"
@@ -47,7 +48,7 @@ func (opts *diffOptions) bindFlags(f *flagSet, _ commonFlags) {
 		"`number` of servers to query at the same time")
 	f.choice(&opts.only, "only", "", []string{"views", "configuration"},
 		"compare only this `part`: views or configuration; the latter exits with 2 if\n"+
-			"a server does not respond")
+			"a server does not respond, unless that server has left")
 	ignore := f.list(&opts.ignore, "ignore",
 		"leave out the settings at these `paths`, such as Datacenter or\n"+
 			"Client.Meta[rack], and all below them")
@@ -62,6 +63,9 @@ func (opts *diffOptions) bindFlags(f *flagSet, _ commonFlags) {
 
 	f.exclusive(baseline, write)
 	f.afterParse(func() error {
+		if !opts.comparesConfigs() && opts.writePath != "" {
+			return errors.New("-write and -only views cannot be used together")
+		}
 		if !opts.comparesConfigs() {
 			f.warnUnused("with -only views", ignore, all, baseline)
 		}
@@ -110,7 +114,7 @@ func diffOnce(ctx context.Context, opts diffOptions, conn *connection, out *prin
 	}
 	result := compareServers(cluster, base, opts)
 	if opts.writePath != "" {
-		if err := saveBaseline(opts.writePath, opts.replace, cluster.Report.Servers, out); err != nil {
+		if err := saveBaseline(opts.writePath, opts.replace, cluster, out); err != nil {
 			return err
 		}
 	}

@@ -41,6 +41,20 @@ func printDiffJSON(out *printer, result diffResult, opts diffOptions) {
 			out.printJSON(map[string]string{"server": server.Member.Name, "error": explain(server.Err)})
 		}
 	}
+	if !opts.comparesViews() {
+		noteLeftServers(out, result.cluster)
+	}
+}
+
+// noteLeftServers names the servers that the report omits, because they have left and could not be
+// queried. Nomad also marks a server that has crashed as left.
+func noteLeftServers(out *printer, cluster *survey.Cluster) {
+	responses := responsesByName(cluster.Report)
+	for _, server := range allServers(cluster) {
+		if _, isReported := responses[server.Member.Name]; !isReported {
+			out.note("%s has left, and its configuration was not compared", server.Member.Name)
+		}
+	}
 }
 
 // printDiffText prints the problems and a summary, followed by a table of the settings that differ and

@@ -46,6 +46,22 @@ func describeProblems(cluster *survey.Cluster) []string {
 	return lines
 }
 
+// requestFailures returns a line for each distinct reason why requests to servers have failed. Unlike
+// describeProblems, it gives that reason even for a server that has a more important problem.
+func requestFailures(cluster *survey.Cluster) []string {
+	responses := responsesByName(cluster.Report)
+	failures := namesByMessage{}
+	for _, server := range allServers(cluster) {
+		name := server.Member.Name
+		if server.Err != nil {
+			failures.add(whyUnreachable(server), name)
+		} else if err := responses[name].Err; err != nil {
+			failures.add(explainBriefly(err), name)
+		}
+	}
+	return failures.lines(": ")
+}
+
 // minorityViews returns, for each server, the members to which it gives a different status than most
 // servers do. An element looks like "server-3.global failed".
 func minorityViews(report *survey.Report) map[string][]string {

@@ -239,3 +239,30 @@ func TestDiffHearsAllWitnesses(t *testing.T) {
 		matches(t, got.out, `\Aserver-1.global: isolated from the other servers; check its gossip key and port 4648\n`+alone.URL()+`: it responds as alone.global, which is not in the same gossip pool as the other agents\n\n`)
 	})
 }
+
+func TestWriteSaysWhyNoServerSentItsConfiguration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.ACLs()).Agent("server-1")
+		got := run(t, agent, "diff", "-write", "-", "-only", "views")
+		assert.Equal(t, 2, got.code)
+		assert.Contains(t, got.log, "-write and -only views cannot be used together")
+		assert.Empty(t, agent.Requests())
+
+		got = run(t, agent, "diff", "-write", "-", "-token", nomadtest.NodeReadToken)
+		assert.Equal(t, 2, got.code)
+		assert.Empty(t, got.out)
+		matches(t, got.log, `^nomadops: server-1.global: .* agent:read\nnomadops: no server sent its configuration`)
+	})
+}
+
+func TestConfigurationOfServerThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		args := []string{"diff", "-only", "configuration", "-json", "-address", addresses(cluster)}
+		assert.Equal(t, result{}, runAs(t, "nomadops", args...))
+		cluster.Agent("server-3").Leave()
+		const note = "nomadops: server-3.global has left, and its configuration was not compared\n"
+		assert.Equal(t, result{0, "", note}, runAs(t, "nomadops", args...))
+		assert.Contains(t, runAs(t, "nomadops", "diff", "-h").out, "does not respond, unless that server has left")
+	})
+}
