@@ -91,7 +91,13 @@ func givenAgentProblems(snap snapshot, pool []nomad.Member) []error {
 		switch {
 		case isServerAddress[obs.address]:
 		case obs.view == nil:
-			problems = append(problems, explainedError{obs.address + ": " + shortReason(obs.err), obs.err})
+			// The agent can have either role, and be in any region.
+			reason := shortReason(obs.err)
+			needsName := func(region string) bool { return needsServerName(obs.err, nomad.RoleClient, region) }
+			if slices.ContainsFunc(snap.regions(), needsName) {
+				reason = nameAdvice
+			}
+			problems = append(problems, explainedError{obs.address + ": " + reason, obs.err})
 		case !snap.isInPool(obs):
 			problems = append(problems, fmt.Errorf("%s: it responds as %s, which is not in the same gossip pool as the other agents",
 				obs.address, show.Message(obs.name(), 100)))

@@ -595,7 +595,7 @@ func TestRemovalAdviceNamesNoLoadBalancer(t *testing.T) {
 			return seen.Regions[0].Servers[2].Problem
 		}
 		const begin = "left: start it, or remove it with nomad server force-leave -prune "
-		assert.Equal(t, begin+"server-3.global, sent directly to server-2.global, because that server still lists it", advice())
+		assert.Equal(t, begin+"server-3.global, run on server-2.global, because that server still lists it", advice())
 		network.handlers["http://server-2.global"] = cluster.Agent("server-2").ServeHTTP
 		assert.Equal(t, begin+"-address=http://server-2.global server-3.global, because server-2.global still lists it", advice())
 	})

@@ -31,8 +31,9 @@ const maxLookups = 8
 // or [Look].
 //
 // Each agent is asked at the address that it advertises. If it cannot be reached from here, its health is unknown, and Node.Err says why. No
-// ACL token, password or header of nomad.WithHeader is sent to a node. With Nomad's own certificates, set nomad.TLS.ServerName to a name such
-// as server.global.nomad: Nodes then expects client.<region>.nomad from the nodes. A Client with a unix socket cannot reach any node.
+// ACL token, password or header of nomad.WithHeader is sent to a node. With Nomad's own certificates, set nomad.TLS.ServerName to the name of
+// the agent that the Client connects to, server.<region>.nomad or client.<region>.nomad. Nodes then accepts either name from the nodes,
+// because a node can also be a server. A Client with a unix socket cannot reach any node.
 //
 // Nodes that advertise the same address, such as 127.0.0.1, have unknown health, because one agent would answer for all of them. A node that
 // is down does not count against another node that has taken over its address.

@@ -38,6 +38,10 @@ type observation struct {
 	knowsLeader    Answer
 	leader         string // leader is the Raft address of the leader of the agent's own region.
 
+	// leaf is the agent's own certificate if it was accepted, whereas certificate can be that of a
+	// certificate authority.
+	leaf *x509.Certificate
+
 	certificate *x509.Certificate
 	health      *nomad.Health
 	healthErr   error // healthErr is set if the health was requested but not received.

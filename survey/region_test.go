@@ -151,7 +151,7 @@ func TestMayStop(t *testing.T) {
 		"marked as left": {
 			report: func(_ int, l *leader) { l.Servers, l.FailureTolerance = l.Servers[:2], 1 },
 			change: func(cluster *nomadtest.Cluster) { cluster.Agent("server-3").Leave() },
-			want:   "^server-3.global left: start it, or remove it with nomad server force-leave -prune$",
+			want:   "^server-3.global left: start it, or remove it with nomad server force-leave -prune, run on a server of its region$",
 		},
 		"failed": {
 			report: func(_ int, l *leader) { l.Servers[2].Healthy, l.FailureTolerance = false, 0 },

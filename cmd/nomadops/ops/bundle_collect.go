@@ -179,7 +179,7 @@ func (b *bundler) save(ctx context.Context, p *part) error {
 	err := p.fetch(ctx, p)
 	if isUnknown := b.isTokenUnknown[p.region]; acltoken.IsRefused(err) && isUnknown != nil && isUnknown() {
 		// The usual advice to add a capability would be wrong, because the token is not valid at all.
-		err = errors.New("region " + p.region + " does not know the ACL token")
+		err = unknownTokenError(p.region)
 		p.Skipped = ""
 		p.Notes = nil
 	}

@@ -121,6 +121,9 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 	var names []string
 	for _, r := range routes {
 		names = append(names, r.name)
+		if r.startNote != "" {
+			out.note("%s", r.startNote)
+		}
 	}
 	logOut := newLogPrinter(opts, out, names, cancel)
 	var sources []*logSource
@@ -177,31 +180,29 @@ func logRoutes(ctx context.Context, opts logsOptions, conn *connection) ([]route
 
 // selectedLogRoutes returns the routes to the agents that -server-id and -node-id select.
 func selectedLogRoutes(ctx context.Context, opts logsOptions, conn *connection) ([]route, error) {
-	var routes []route
+	var leader, routes []route
 	serverIDs := slices.Clone(opts.serverIDs)
-	// If only new entries are wanted, Nomad resolves the name leader on each reconnection, so that
-	// the log follows whichever server leads. Stored entries need a particular server.
+	// If only new entries are wanted, the log can follow whichever server leads. Stored entries need a
+	// particular server.
 	if i := slices.Index(serverIDs, "leader"); i >= 0 && opts.follow && !opts.hasSince {
 		serverIDs = slices.Delete(serverIDs, i, i+1)
-		routes = append(routes, route{
-			name:      "leader",
-			client:    conn.bestClient(ctx),
-			target:    nomad.OnServer("leader"),
-			directErr: errors.New("another server may have been the leader in the meantime"),
-		})
+		r, err := leaderLogRoute(ctx, conn)
+		if err != nil {
+			return nil, err
+		}
+		leader = []route{r}
 	}
 	if len(serverIDs) > 0 || len(opts.nodeIDs) > 0 {
 		cluster, err := lookForServers(ctx, conn, serverIDs)
 		if err != nil {
 			return nil, err
 		}
-		found, err := findRoutes(ctx, conn, cluster, serverIDs, opts.nodeIDs)
+		routes, err = findRoutes(ctx, conn, cluster, serverIDs, opts.nodeIDs)
 		if err != nil {
 			return nil, err
 		}
-		routes = append(routes, found...)
 	}
-	if len(routes) == 0 {
+	if len(leader) == 0 && len(routes) == 0 {
 		return nil, errors.New("the cluster has no running client nodes")
 	}
 	for i, r := range routes {
@@ -212,7 +213,7 @@ func selectedLogRoutes(ctx context.Context, opts logsOptions, conn *connection) 
 			routes[i].client = withFailover(r.client, conn.clients)
 		}
 	}
-	return routes, nil
+	return append(leader, routes...), nil
 }
 
 // routesToAddresses returns a direct route to the agent at each address, with the settings of client.

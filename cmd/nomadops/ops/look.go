@@ -14,6 +14,13 @@ import (
 // addressAdvice tells an operator what to do if a server cannot be reached at its guessed address.
 const addressAdvice = "list all servers in -address, or set their HTTP port with -port"
 
+// rulesOutAddress reports whether package survey has found that addressAdvice would not help. err is
+// a RegionServer.NotChecked or a survey.ErrNotChecked.
+func rulesOutAddress(err error) bool {
+	var cause interface{ RulesOutAddress() bool }
+	return errors.As(err, &cause) && cause.RulesOutAddress()
+}
+
 // lookOptions returns the options for package survey that follow from the common flags, followed by
 // the given options.
 func (conn *connection) lookOptions(more ...survey.Option) []survey.Option {
@@ -100,9 +107,12 @@ func responsesByName(report *survey.Report) map[string]survey.Server {
 }
 
 // whyUnreachable explains why a server could not be queried at its own address. It mentions that
-// the address was guessed, unless there is other evidence that the server is down.
+// the address was guessed, unless there is other evidence that the server is down or that the address
+// is not the cause.
 func whyUnreachable(server survey.RegionServer) string {
 	switch {
+	case rulesOutAddress(server.NotChecked):
+		return "cannot be queried: " + errorText(server.NotChecked)
 	case server.Guessed && errors.Is(server.Err, nomad.ErrInvalidResponse):
 		// Another agent or another program has responded, and NotChecked says which in a few words.
 		return "cannot be queried: " + errorText(server.NotChecked) + "; its address was guessed, so " + addressAdvice

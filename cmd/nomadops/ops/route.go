@@ -40,6 +40,13 @@ type route struct {
 	// directErr says why the agent cannot be reached directly.
 	directErr error
 
+	// startNote is printed before the agent's log is followed, unless it is empty.
+	startNote string
+
+	// lookupHint is set if the operator's name for the agent could not be looked up, so that Nomad has
+	// to resolve it. It is added to the error if Nomad does not find the agent.
+	lookupHint string
+
 	// self is the agent's description of itself, or nil if it has not sent one.
 	self *nomad.Self
 
@@ -161,9 +168,10 @@ func (r *route) Monitor(ctx context.Context, opts nomad.MonitorOptions) (*nomad.
 	log, err := retryRefused(ctx, cmp.Or(r.warmUp, acltoken.WarmUp), r.explainDelay, func() (*nomad.LogStream, error) {
 		return r.client.Agent.Monitor(ctx, opts)
 	})
-	if errors.Is(err, nomad.ErrServerOnly) {
+	if errors.Is(err, nomad.ErrServerOnly) && r.target != nomad.OnServer("leader") {
 		// A client agent cannot forward a request for a server's log. Report why the server could
-		// not be reached directly, because that is what the operator can fix.
+		// not be reached directly, because that is what the operator can fix. The route to whichever
+		// server leads has not tried that, so it keeps the error.
 		err = r.directErr
 	}
 	return log, err
