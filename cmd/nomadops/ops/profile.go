@@ -13,6 +13,8 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // profileOptions holds the flags of nomadops profile.
@@ -148,9 +150,48 @@ func requestProfile(ctx context.Context, opts profileOptions, conn *connection, 
 			"so try again when it has ended", err)
 	}
 	if err != nil {
-		return nil, err
+		return nil, explainProfileError(ctx, conn, agent, err)
 	}
 	return profile, nil
+}
+
+// explainProfileError names the ACL token as the cause of a failed request for a profile, in the cases
+// in which Nomad's response points to something else.
+func explainProfileError(ctx context.Context, conn *connection, agent route, err error) error {
+	region := cmp.Or(agent.region, conn.region)
+	if acltoken.IsRefused(err) && region != "" && isTokenOfOtherRegion(ctx, conn, agent.client) {
+		return unknownTokenError(region)
+	}
+	isUnknownAgent := errors.Is(err, nomad.ErrNotFound) || responseContains(err, "UUID")
+	if isUnknownAgent && agent.lookupHint != "" {
+		return fmt.Errorf("%w; %s", err, agent.lookupHint)
+	}
+	return err
+}
+
+// isTokenOfOtherRegion reports whether the region of client does not know the ACL token, although the
+// region of the agent at -address does. If both refuse to describe the token, the cause can also be
+// that it has expired, that it is a workload identity, or that a proxy is in the way.
+func isTokenOfOtherRegion(ctx context.Context, conn *connection, client *nomad.Client) bool {
+	if conn.token == "" || !acltoken.IsUnknown(ctx, client) {
+		return false
+	}
+	local, err := conn.bestClient(ctx).With(nomad.WithRegion(""))
+	return err == nil && !acltoken.IsUnknown(ctx, local)
+}
+
+// lookupHint explains why the token was not allowed to look up the name of an agent. cluster is nil if
+// even the list of servers was refused.
+func lookupHint(ctx context.Context, conn *connection, cluster *survey.Cluster) string {
+	if cluster != nil {
+		for _, region := range cluster.Regions {
+			if isTokenOfOtherRegion(ctx, conn, conn.clientFor(cluster, region.Name)) {
+				return unknownTokenError(region.Name).Error()
+			}
+		}
+	}
+	return "without node:read, give a server's full name, <name>.<region>, or a node's full ID, " +
+		"and -region if the agent is in another region"
 }
 
 // profileRoute returns the route to the agent that -server-id or -node-id selects, or else to the
@@ -180,7 +221,7 @@ func profileRoute(ctx context.Context, opts profileOptions, conn *connection) (r
 		if len(opts.nodeIDs) > 0 {
 			target = nomad.OnNode(name)
 		}
-		return route{name: name, client: conn.bestClient(ctx), target: target}, nil
+		return route{name: name, client: conn.bestClient(ctx), target: target, lookupHint: lookupHint(ctx, conn, cluster)}, nil
 	case err != nil:
 		return route{}, err
 	case len(routes) != 1 || name == "all":

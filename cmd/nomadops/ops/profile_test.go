@@ -80,3 +80,39 @@ func TestProfileOfHungServer(t *testing.T) {
 		assert.Equal(t, 4*time.Second, time.Since(started), "exact in simulated time")
 	})
 }
+
+func TestProfileOfShortNameWithoutNodeRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1), nomadtest.ACLs())
+		cluster.Agent("server-3").Stop()
+		profile := func(token, flag, name string) result {
+			return run(t, cluster.Agent("server-1"), "profile", "-type", "heap", "-o", "-", "-token", token, flag, name)
+		}
+		for flag, name := range map[string]string{"-server-id": "server-2", "-node-id": "client-1"} {
+			got := profile(nomadtest.AgentWriteToken, flag, name)
+			assert.Equal(t, 2, got.code)
+			matches(t, got.log, `; without node:read, give .* full name, .* full ID, and -region `)
+		}
+		got := profile(nomadtest.ManagementToken, "-server-id", "server-3")
+		assert.Equal(t, 2, got.code)
+		assert.NotContains(t, got.log, "node:read")
+	})
+}
+
+func TestProfileInRegionThatDoesNotKnowToken(t *testing.T) {
+	const unknown = "region eu does not know the ACL token$"
+	for _, c := range []struct{ token, flags, want string }{
+		{localToken, "-server-id server-2", unknown},
+		{localToken, "-node-id web -region eu", unknown},
+		{localToken, "-node-id web", unknown},
+		{nomadtest.NodeReadToken, "-server-id server-2", "agent:write"},
+		{nomadtest.ExpiredToken, "-server-id server-2.eu -region eu", "agent:write|expired"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			args := append([]string{"profile", "-type", "heap", "-o", "-", "-token", c.token}, strings.Fields(c.flags)...)
+			got := run(t, newFederation(t).Agent("server-1"), args...)
+			assert.Equal(t, 2, got.code)
+			matches(t, got.log, c.want)
+		})
+	}
+}
