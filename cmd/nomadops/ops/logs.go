@@ -186,7 +186,7 @@ func selectedLogRoutes(ctx context.Context, opts logsOptions, conn *connection) 
 	// particular server.
 	if i := slices.Index(serverIDs, "leader"); i >= 0 && opts.follow && !opts.hasSince {
 		serverIDs = slices.Delete(serverIDs, i, i+1)
-		r, err := leaderLogRoute(ctx, conn)
+		r, err := leaderLogRoute(ctx, conn, len(serverIDs) > 0 || len(opts.nodeIDs) > 0)
 		if err != nil {
 			return nil, err
 		}
@@ -212,6 +212,10 @@ func selectedLogRoutes(ctx context.Context, opts logsOptions, conn *connection) 
 		if r.directErr != nil || r.address == "" {
 			routes[i].client = withFailover(r.client, conn.clients)
 		}
+	}
+	if len(leader) > 0 {
+		// The current leader may also have been selected by its name.
+		routes = slices.DeleteFunc(routes, func(r route) bool { return r.name == leader[0].name })
 	}
 	return append(leader, routes...), nil
 }

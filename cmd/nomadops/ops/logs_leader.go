@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,63 +9,84 @@ import (
 	"sync"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 )
 
-// leaderLogRoute returns the route to the new entries of the leader's log. If -address has a server,
-// that server resolves the name leader on each reconnection. A client agent cannot forward a server's
-// log, so with only client agents the route leads straight to the server that is the leader now.
-func leaderLogRoute(ctx context.Context, conn *connection) (route, error) {
+// leaderLogRoute returns the route to the new entries of the leader's log. The agent at -address
+// normally resolves the name leader on each reconnection. A client agent cannot forward a server's
+// log, so a listed server of the same region takes its place, or else the current leader itself.
+//
+// If hasOtherLogs is set, a leader that cannot be found does not keep those logs from being followed.
+func leaderLogRoute(ctx context.Context, conn *connection, hasOtherLogs bool) (route, error) {
 	// All requests run at the same time, so that an agent that hangs is waited for only once.
 	var best *nomad.Client
 	var choosing sync.WaitGroup
 	choosing.Go(func() { best = conn.bestClient(ctx) })
-	roles := make([]nomad.Role, len(conn.clients))
-	inParallel(len(roles), func(i int) { roles[i] = forwardingRole(ctx, conn, conn.clients[i]) })
+	agents := make([]agentIdentity, len(conn.clients))
+	inParallel(len(agents), func(i int) { agents[i] = identify(ctx, conn.clients[i]) })
 	choosing.Wait()
 
-	firstServer := slices.Index(roles, nomad.RoleServer)
-	if firstServer < 0 && slices.Contains(roles, nomad.RoleClient) {
-		return routeToCurrentLeader(ctx, conn)
-	}
+	var chosen agentIdentity
 	var forwarders []*nomad.Client
 	for i, client := range conn.clients {
-		if roles[i] != nomad.RoleClient {
+		if client.Address() == best.Address() {
+			chosen = agents[i]
+		}
+		if agents[i].role != nomad.RoleClient {
 			forwarders = append(forwarders, client)
-		} else if client.Address() == best.Address() {
-			best = conn.clients[firstServer]
 		}
 	}
-	return route{
-		name:      "leader",
-		client:    withFailover(best, forwarders),
-		target:    nomad.OnServer("leader"),
-		directErr: errors.New("another server may have been the leader in the meantime"),
-	}, nil
+	if chosen.role != nomad.RoleClient {
+		return routeToAnyLeader(withFailover(best, forwarders)), nil
+	}
+	wanted := agentIdentity{nomad.RoleServer, cmp.Or(conn.region, chosen.region)}
+	if i := slices.Index(agents, wanted); i >= 0 {
+		return routeToAnyLeader(withFailover(conn.clients[i], forwarders)), nil
+	}
+	r, err := routeToCurrentLeader(ctx, conn)
+	if err != nil && hasOtherLogs && !acltoken.IsRefused(err) {
+		// This route only reports an outage, which marks the result as incomplete.
+		r = routeToAnyLeader(best)
+		r.startNote = explain(err)
+		return r, nil
+	}
+	return r, err
 }
 
-// forwardingRole returns RoleClient for an agent that is not a server, and RoleServer for one that can
-// be asked for the leader's log. It returns an empty role if the agent does not respond in time, or is
-// a server outside the region of -region.
-func forwardingRole(ctx context.Context, conn *connection, client *nomad.Client) nomad.Role {
+// An agentIdentity holds the role and the region of an agent, each of which is empty if it is unknown.
+// An agent that has both roles counts as a server.
+type agentIdentity struct {
+	role   nomad.Role
+	region string
+}
+
+// identify asks an agent for its role and region, and waits for at most directTimeout.
+func identify(ctx context.Context, client *nomad.Client) agentIdentity {
 	ctx, cancel := context.WithTimeout(ctx, directTimeout)
 	defer cancel()
 	self, err := client.Agent.Self(ctx)
 	switch {
-	case errors.Is(err, nomad.ErrPermissionDenied):
-		// The token may be accepted a moment later. The health check needs none, but it is the second
-		// choice, because a server without a leader takes 5 s to respond to it.
+	case err == nil && self.Member.Status == nomad.StatusNone:
+		return agentIdentity{nomad.RoleClient, self.Config.Region}
+	case err == nil:
+		return agentIdentity{nomad.RoleServer, self.Config.Region}
+	case acltoken.IsRefused(err):
+		// The token may be accepted a moment later. The health check shows the role without one.
 		if _, err := client.Agent.Health(ctx, nomad.RoleServer); errors.Is(err, nomad.ErrServerOnly) {
-			return nomad.RoleClient
+			return agentIdentity{role: nomad.RoleClient}
 		}
-		return nomad.RoleServer
-	case err != nil:
-		return ""
-	case self.Member.Status == nomad.StatusNone:
-		return nomad.RoleClient
-	case conn.covers(self.Config.Region):
-		return nomad.RoleServer
 	}
-	return ""
+	return agentIdentity{}
+}
+
+// routeToAnyLeader returns a route on which the agent of client forwards to whichever server leads.
+func routeToAnyLeader(client *nomad.Client) route {
+	return route{
+		name:      "leader",
+		client:    client,
+		target:    nomad.OnServer("leader"),
+		directErr: errors.New("another server may have been the leader in the meantime"),
+	}
 }
 
 // routeToCurrentLeader returns the route to the server that is the leader now.

@@ -72,3 +72,47 @@ func TestLeaderLogAtClientAgentSaysWhy(t *testing.T) {
 		assert.Contains(t, got.log, "this agent is not a server")
 	})
 }
+
+// TestLeaderLogThroughUnidentifiedServer lists a server that does not describe itself in time.
+func TestLeaderLogThroughUnidentifiedServer(t *testing.T) {
+	for _, fault := range []nomadtest.Fault{nomadtest.Delay(2500 * time.Millisecond), nomadtest.Status(404, "no route")} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1), nomadtest.ACLs())
+			cluster.Agent("server-2").Inject(fault, nomadtest.On("self"))
+			got := follow(t, func() { logNames(cluster) }, "nomadops", "logs", "-server-id", "leader", "-grep", "this is",
+				"-token", nomadtest.AgentReadToken, "-address", cluster.URL("server-2"), "-address", cluster.URL("client-1"))
+			assert.Zero(t, got.code)
+			matches(t, got.out, `\A.*this is server-1\n\z`)
+		})
+	}
+}
+
+func TestLeaderLogStaysInRegionOfClientAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.ClientAgents(1))
+		got := follow(t, func() { logNames(cluster) }, "nomadops", "logs", "-server-id", "leader", "-grep", "this is",
+			"-address", cluster.URL("client-1"), "-address", cluster.URL("server-2"), "-port", portOf(cluster.Agent("server-1")))
+		matches(t, got.out, `\A.*this is server-1\n\z`)
+	})
+}
+
+func TestLeaderLogTogetherWithAnotherLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		logs := func() result {
+			return follow(t, func() {
+				time.Sleep(30 * time.Second)
+				logNames(cluster)
+			}, "nomadops", "logs", "-server-id", "leader,server-1", "-grep", "this is",
+				"-address", cluster.URL("client-1"), "-port", portOf(cluster.Agent("server-1")))
+		}
+		matches(t, logs().out, `\A.*this is server-1\n\z`)
+
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Stop()
+		got := logs()
+		assert.Equal(t, 1, got.code)
+		assert.Contains(t, got.log, "No cluster leader")
+		matches(t, got.out, `\A.*this is server-1\n\z`)
+	})
+}
