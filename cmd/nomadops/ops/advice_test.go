@@ -111,6 +111,8 @@ func TestAdviceForRefusedToken(t *testing.T) {
 
 		stranger := nomadtest.New(t, nomadtest.ACLs()).Agent("server-1")
 		matches(t, status(stranger), `belongs to another cluster`, addressAdvice)
+		leaderless := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Servers(1, nomadtest.Expect(3))).Agent("server-1")
+		matches(t, status(leaderless), addressAdvice)
 	})
 }
 

@@ -71,7 +71,10 @@ func raftPart(client *nomad.Client, folder string) *part {
 		if acltoken.IsRefused(err) {
 			p.Skipped = "it requires a management token"
 			p.Notes = append(p.Notes, "operator-raft.json is left out, because "+p.Skipped)
-			// Unless the token is a management token, Nomad filters its lists without saying so.
+		}
+		// Unless the token is a management token, Nomad filters its lists without saying so. A proxy's
+		// refusal has other words, and says nothing about the token.
+		if acltoken.IsRefused(err) && responseContains(err, "Permission denied") {
 			p.Notes = append(p.Notes, "the bundle has only the namespaces that the ACL token may read")
 		}
 		return err

@@ -25,7 +25,11 @@ func TestBundleWithAnIdentity(t *testing.T) {
 func TestBundleNotesNamespaces(t *testing.T) {
 	const note = "the bundle has only the namespaces that the ACL token may read"
 	synctest.Test(t, func(t *testing.T) {
-		_, m, _ := bundleOf(t, nomadtest.New(t, nomadtest.Debug()).Agent("server-1"))
+		withoutACLs := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		_, m, _ := bundleOf(t, withoutACLs)
+		assert.NotContains(t, m.Notes, note)
+		withoutACLs.Inject(nomadtest.Status(403, "<html>a proxy</html>"), nomadtest.On("/v1/operator/raft/configuration"))
+		_, m, _ = bundleOf(t, withoutACLs)
 		assert.NotContains(t, m.Notes, note)
 
 		cluster := newFederation(t)

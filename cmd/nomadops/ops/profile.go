@@ -180,13 +180,13 @@ func isTokenOfOtherRegion(ctx context.Context, conn *connection, client *nomad.C
 	return err == nil && !acltoken.IsUnknown(ctx, local)
 }
 
-// lookupHint explains why the token was not allowed to look up the name of an agent. cluster is nil if
-// even the list of servers was refused.
+// lookupHint returns what to tell an operator whose token was not allowed to look up the name of an
+// agent. cluster is nil if even the list of servers was refused.
 func lookupHint(ctx context.Context, conn *connection, cluster *survey.Cluster) string {
 	if cluster != nil {
 		for _, region := range cluster.Regions {
 			if isTokenOfOtherRegion(ctx, conn, conn.clientFor(cluster, region.Name)) {
-				return unknownTokenError(region.Name).Error()
+				return unknownTokenError(region.Name).Error() + ", so the name could not be looked up there"
 			}
 		}
 	}

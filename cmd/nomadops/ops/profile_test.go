@@ -104,7 +104,7 @@ func TestProfileInRegionThatDoesNotKnowToken(t *testing.T) {
 	for _, c := range []struct{ token, flags, want string }{
 		{localToken, "-server-id server-2", unknown},
 		{localToken, "-node-id web -region eu", unknown},
-		{localToken, "-node-id web", unknown},
+		{localToken, "-node-id web", "region eu does not know the ACL token, so the name could not be looked up"},
 		{nomadtest.NodeReadToken, "-server-id server-2", "agent:write"},
 		{nomadtest.ExpiredToken, "-server-id server-2.eu -region eu", "agent:write|expired"},
 	} {
