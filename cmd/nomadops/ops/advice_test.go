@@ -26,17 +26,22 @@ import (
 func serveTLS(t *testing.T, local, server http.Handler, names ...string) []string {
 	t.Helper()
 	pki := testkit.NewPKI(t, append(names, "localhost")...)
-	for address, handler := range map[string]http.Handler{"localhost:646": local, "127.0.0.1:646": server} {
-		listener, err := memnet.Listen("tcp", address)
-		require.NoError(t, err)
-		front := &http.Server{Handler: handler, ErrorLog: log.New(io.Discard, "", 0)}
-		go front.Serve(tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{pki.Pair}}))
-		t.Cleanup(func() {
-			front.Close()
-			memnet.Release(address)
-		})
-	}
+	serveTLSAt(t, "localhost:646", local, pki.Pair)
+	serveTLSAt(t, "127.0.0.1:646", server, pki.Pair)
 	return []string{"-address", "https://localhost:646", "-ca-cert", pki.CAFile}
+}
+
+// serveTLSAt serves handler at an address in memory until the test ends.
+func serveTLSAt(t *testing.T, address string, handler http.Handler, certificate tls.Certificate) {
+	t.Helper()
+	listener, err := memnet.Listen("tcp", address)
+	require.NoError(t, err)
+	front := &http.Server{Handler: handler, ErrorLog: log.New(io.Discard, "", 0)}
+	go front.Serve(tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{certificate}}))
+	t.Cleanup(func() {
+		front.Close()
+		memnet.Release(address)
+	})
 }
 
 // localToken is a management token that only the region global of newFederation knows.
@@ -85,6 +90,31 @@ func TestAdviceWithoutTLSName(t *testing.T) {
 					assert.Equal(t, strings.Contains(c.line, "-all-checked"), strings.Contains(text, "leave out -all-checked"))
 				})
 			}
+		})
+	}
+}
+
+// TestAdviceBehindLoadBalancer has a load balancer that terminates TLS. Its certificate lacks the
+// advised TLS name, so that name works only together with the servers' own addresses.
+func TestAdviceBehindLoadBalancer(t *testing.T) {
+	for _, c := range []struct {
+		servers int
+		line    string
+	}{
+		{1, "status"},
+		{3, "status"},
+		{3, "diff"},
+	} {
+		t.Run(c.line, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := nomadtest.New(t, nomadtest.Servers(c.servers)).Agent("server-1")
+				balancer := testkit.NewPKI(t, "localhost")
+				serveTLSAt(t, "localhost:646", server, balancer.Pair)
+				serveTLSAt(t, "127.0.0.1:646", server, testkit.NewPKI(t, "server.global.nomad").Pair)
+				args := append(strings.Fields(c.line), "-address", "https://localhost:646", "-ca-cert", balancer.CAFile)
+				got := followBriefly(t, args...)
+				assert.Contains(t, got.out+got.log, "list all servers")
+			})
 		})
 	}
 }
