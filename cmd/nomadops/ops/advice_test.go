@@ -113,7 +113,7 @@ func TestAdviceBehindLoadBalancer(t *testing.T) {
 				serveTLSAt(t, "127.0.0.1:646", server, testkit.NewPKI(t, "server.global.nomad").Pair)
 				args := append(strings.Fields(c.line), "-address", "https://localhost:646", "-ca-cert", balancer.CAFile)
 				got := followBriefly(t, args...)
-				assert.Contains(t, got.out+got.log, "list all servers")
+				matches(t, got.out+got.log, "NOMAD_TLS_SERVER_NAME", "list all servers")
 			})
 		})
 	}
