@@ -84,6 +84,16 @@ func (obs observation) hasName(m nomad.Member) bool {
 // gossip address.
 func (obs observation) isFrom(m nomad.Member) bool { return obs.hasName(m) && obs.gossipsAt(m) }
 
+// hasOtherSelf reports whether the response to Self came from a client agent, or from a server that has
+// another name than m. A fake agent in a program's tests may send no name at all.
+func (obs observation) hasOtherSelf(m nomad.Member) bool {
+	if obs.self == nil {
+		return false
+	}
+	own := obs.self.Member
+	return own.Status == nomad.StatusNone || own.Name != "" && own.Name != m.Name
+}
+
 // isAtOwnAddress reports whether the responses came from the server m, at an address that is unlikely
 // to be a load balancer's: one that was guessed for this server, or that has its gossip IP address.
 func (obs observation) isAtOwnAddress(m nomad.Member) bool {
