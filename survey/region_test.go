@@ -27,7 +27,7 @@ type leader struct {
 
 type raftReport struct {
 	ID, Name, LastContact  string
-	SerfStatus             string `json:",omitempty"`
+	Address, SerfStatus    string `json:",omitempty"`
 	LastIndex              int
 	Leader, Healthy, Voter bool
 }
@@ -184,6 +184,28 @@ func TestMayStop(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestOnlyVoterWithNewAddress has servers that have joined a region's only server after its IP address
+// changed. They do not become voters, and the report marks no server as the leader.
+func TestOnlyVoterWithNewAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		reporting(cluster, func(_ int, l *leader) {
+			l.FailureTolerance = 0
+			l.Servers[0].Address = "192.0.2.1:4647"
+			l.Servers[0].Leader = false
+			l.Servers[1].Voter = false
+			l.Servers[2].Voter = false
+			l.Servers[2].LastContact = "50ms" // This server has stopped responding to the leader.
+		})
+
+		servers := lookAt(t, cluster, "server-1").Regions[0].Servers
+		require.Len(t, servers, 3)
+		assert.Contains(t, servers[0].Problem, "is still in Raft as 192.0.2.1:4647")
+		assert.Equal(t, "is not a voter yet", servers[1].Problem)
+		assert.Contains(t, servers[2].Problem, "did not respond to the leader")
+	})
 }
 
 // TestFewerServersThanExpected asks a server that started after others were lost, and never heard of them.
