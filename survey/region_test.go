@@ -208,6 +208,31 @@ func TestOnlyVoterWithNewAddress(t *testing.T) {
 	})
 }
 
+// TestUnresponsiveServerHasNotMoved has reports in which no other server votes, but which do not show
+// an only voter at an old address. An outage recovery must not be advised then.
+func TestUnresponsiveServerHasNotMoved(t *testing.T) {
+	for name, isVoter := range map[string]bool{"a voter at its own address": true, "no voter and no address": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				reporting(cluster, func(_ int, l *leader) {
+					l.Servers[0].Voter = false
+					l.Servers[1].Voter = false
+					l.Servers[2].Voter = isVoter
+					l.Servers[2].LastContact = "50ms"
+					if isVoter {
+						l.Servers[2].Address = cluster.Agent("server-3").RPCAddr()
+					}
+				})
+
+				servers := lookAt(t, cluster, "server-1").Regions[0].Servers
+				require.Len(t, servers, 3)
+				assert.Contains(t, servers[2].Problem, "did not respond to the leader")
+			})
+		})
+	}
+}
+
 // TestFewerServersThanExpected asks a server that started after others were lost, and never heard of them.
 func TestFewerServersThanExpected(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(2, nomadtest.Expect(5)))
