@@ -31,14 +31,14 @@ type Client struct {
 	HostVolumesDir      string // dynamic host volumes (since 1.10)
 	HostVolumePluginDir string // plugins for dynamic host volumes (since 1.10)
 	CommonPluginDir     string // common plugins (since 1.11)
-	LogFile             string // log file of the client (since 1.10.4)
+	LogFile             string // always empty, even if the configuration file sets it (since 1.10.4)
 
 	// Resources that override what the fingerprinters detect. With 0 or an empty value, the detected value is used.
 	CpuCompute          int      // total CPU in MHz
 	CpuDisableDmidecode bool     // CPU speed is measured without dmidecode (since 1.9.7)
 	MemoryMB            int      // total memory in MB
 	DiskTotalMB         int      // total disk in MB
-	DiskFreeMB          int      // free disk in MB
+	DiskFreeMB          int      // free disk in MB; reported but ignored since 1.11.1
 	NetworkSpeed        int      // network speed in Mbit/s
 	ReservableCores     string   // cores that jobs can reserve, such as 0-3,8 (since 1.7)
 	ReserveableCores    string   // ReservableCores under its older name (until 1.6)
@@ -50,7 +50,7 @@ type Client struct {
 	MinDynamicPort, MaxDynamicPort int           // range of dynamic ports; default 20000 to 32000
 	ClientMinPort, ClientMaxPort   int           // ports for plugins; default 14000 to 14512
 	HostNetworks                   []HostNetwork // named networks of the host
-	BindWildcardDefaultHostNetwork bool          // mapped ports bind to all addresses; default true
+	BindWildcardDefaultHostNetwork bool          // mapped ports bind to all addresses; always true, because it cannot be turned off
 	BridgeNetworkName              string        // name of the bridge for bridge networking; empty for the default, nomad
 	BridgeNetworkSubnet            string        // IPv4 subnet of the bridge; empty for the default, 172.26.64.0/20
 	BridgeNetworkSubnetIPv6        string        // IPv6 subnet of the bridge; empty for none (since 1.9)
@@ -63,11 +63,15 @@ type Client struct {
 	MaxKillTimeout    time.Duration     `wire:"text"` // maximum kill timeout of a task; default 30s
 	DisableRemoteExec bool              // remote execution in allocations (alloc exec) is disabled
 	ChrootEnv         map[string]string // maps paths on the host to paths in a task's chroot
-	CgroupParent      string            // parent of the cgroups that Nomad creates; empty for Nomad's default
-	HostVolumes       []HostVolume      // host directories that jobs can mount
-	TemplateConfig    Template          // template rendering
-	Artifact          Artifact          // artifact downloads
-	Users             Users             // dynamic users for tasks (since 1.8)
+
+	// CgroupParent is the parent of the cgroups that Nomad creates, or empty for Nomad's default.
+	// Since Nomad 1.7, agents report it but ignore it.
+	CgroupParent string
+
+	HostVolumes    []HostVolume // host directories that jobs can mount
+	TemplateConfig Template     // template rendering
+	Artifact       Artifact     // artifact downloads
+	Users          Users        // dynamic users for tasks (since 1.8)
 
 	// Fingerprinters with a configuration block (since 1.11.2).
 	Fingerprinters []Fingerprint
@@ -98,7 +102,7 @@ type HostVolume struct {
 	Name     string // name
 	Path     string // directory
 	ReadOnly bool   // the volume is read-only
-	ID       string // ID of a dynamic host volume; empty for a static one (since 1.10)
+	ID       string // always empty, because only dynamic host volumes have an ID (since 1.10)
 }
 
 // HostNetwork is a network on the host that jobs can select by name.
@@ -135,20 +139,20 @@ type Users struct {
 type Template struct {
 	DisableSandbox       bool     // templates can read files on the host
 	FunctionDenylist     []string // functions that templates cannot use
-	FunctionBlacklist    []string // FunctionDenylist under its older name
+	FunctionBlacklist    []string // older name of FunctionDenylist; reported but ignored, so it blocks no function
 	UseClientConsulToken bool     // templates use the client's own Consul token (since 2.0.4)
 
 	// Maximum age of stale Consul data that templates accept; default 87600h in Nomad 2.0.
 	MaxStale    *time.Duration
-	MaxStaleHCL time.Duration `wire:"text"` // MaxStale in the configuration file
+	MaxStaleHCL time.Duration `wire:"text"` // MaxStale in the configuration file; always 0 since 1.6.10 and 1.7.7
 
 	// How long a blocking query waits for a change; default 5m in Nomad 2.0.
 	BlockQueryWaitTime    *time.Duration
-	BlockQueryWaitTimeHCL time.Duration `wire:"text"` // BlockQueryWaitTime in the configuration file
+	BlockQueryWaitTimeHCL time.Duration `wire:"text"` // BlockQueryWaitTime in the configuration file; always 0 since 1.6.10 and 1.7.7
 
 	// How often a Vault secret without a lease is read again; default 5m (since 2.0.4).
 	VaultDefaultLeaseDuration    *time.Duration
-	VaultDefaultLeaseDurationHCL time.Duration `wire:"text"` // VaultDefaultLeaseDuration in the configuration file
+	VaultDefaultLeaseDurationHCL time.Duration `wire:"text"` // always 0, even if the configuration file sets it
 
 	// How long data must stay unchanged before a template is rendered (both since 1.9).
 	Wait       *Wait // for templates without a wait block; default 5s to 4m in Nomad 2.0

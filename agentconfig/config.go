@@ -43,7 +43,12 @@ import (
 // Config is an agent's configuration. It covers the fields of Nomad 1.6 to 2.0; a field that the agent's version does not have is zero.
 //
 // Agents report some durations twice: X is the value in use, and XHCL is the value from the configuration file. If the file does not
-// set it, XHCL is zero or the default. Both fields are decoded as durations.
+// set it, XHCL is zero or the default. Both fields are decoded as durations. Some XHCL fields of
+// [Template] are zero even if the file sets them.
+//
+// After a reload, an agent still reports the values that it started with, even for settings that
+// the reload has applied. Only LogLevel, TLSConfig and, since Nomad 2.0.3, Files and ConfigPaths
+// are updated.
 //
 // In a 32-bit program, a number that does not fit its int field is zero in that field and for [Diff].
 type Config struct {
@@ -81,16 +86,20 @@ type Config struct {
 	Telemetry    Telemetry     // metrics and their destinations
 
 	// Logging.
-	LogLevel           string        // minimum log level; default INFO
-	LogJson            bool          // logs are written as JSON
-	LogIncludeLocation bool          // log entries include the source file and line (since 1.6.3)
-	LogFile            string        // log file, or its directory; empty for none
-	LogRotateDuration  time.Duration `wire:"text"` // age at which the log file is rotated; 0 for the default, 24h
-	LogRotateBytes     int           // size in bytes at which the log file is rotated; 0 for no limit
-	LogRotateMaxFiles  int           // number of rotated log files to keep; 0 to keep all
-	EnableSyslog       bool          // logs are also sent to syslog
-	SyslogFacility     string        // syslog facility; default LOCAL0
-	Eventlog           Eventlog      // logging to the Windows event log (since 1.10.5)
+	LogLevel           string // minimum log level; default INFO
+	LogJson            bool   // logs are written as JSON
+	LogIncludeLocation bool   // log entries include the source file and line (since 1.6.3)
+	LogFile            string // log file, or its directory; empty for none
+
+	// LogRotateDuration is the age at which the log file is rotated, or 0 for the default, 24h. A
+	// configured "0s" also decodes as 0, but Nomad then uses an age of zero instead of the default.
+	LogRotateDuration time.Duration `wire:"text"`
+
+	LogRotateBytes    int      // size in bytes at which the log file is rotated; 0 for no limit
+	LogRotateMaxFiles int      // number of rotated log files to keep; 0 to keep all
+	EnableSyslog      bool     // logs are also sent to syslog
+	SyslogFacility    string   // syslog facility; default LOCAL0
+	Eventlog          Eventlog // logging to the Windows event log (since 1.10.5)
 
 	// Process.
 	DataDir     string   // directory for the agent's state
@@ -249,7 +258,7 @@ type Ports struct {
 type ServerJoin struct {
 	StartJoin        []Endpoint    // addresses to join once; the agent exits if all of them fail
 	RetryJoin        []Endpoint    // addresses or go-discover expressions to retry until a join succeeds
-	RetryMaxAttempts int           // maximum number of attempts for RetryJoin; 0 for no limit
+	RetryMaxAttempts int           // number of retries for RetryJoin, after which the agent exits; 0 for no limit
 	RetryInterval    time.Duration // interval between attempts; default 30s
 }
 
@@ -260,7 +269,7 @@ type RPC struct {
 	KeepAliveIntervalHCL      time.Duration `wire:"text"` // KeepAliveInterval in the configuration file
 	ConnectionWriteTimeout    time.Duration // write timeout; default 10s
 	ConnectionWriteTimeoutHCL time.Duration `wire:"text"` // ConnectionWriteTimeout in the configuration file
-	StreamOpenTimeout         time.Duration // timeout for the peer to accept a stream; default 75s, 0 for none
+	StreamOpenTimeout         time.Duration // timeout for the peer to accept a stream; default 75s, and it cannot be turned off
 	StreamOpenTimeoutHCL      time.Duration `wire:"text"` // StreamOpenTimeout in the configuration file
 	StreamCloseTimeout        time.Duration // how long a stream may stay half-closed; default 5m
 	StreamCloseTimeoutHCL     time.Duration `wire:"text"` // StreamCloseTimeout in the configuration file
@@ -289,19 +298,24 @@ type ACL struct {
 
 // TLS configures certificates and their verification.
 type TLS struct {
-	EnableHTTP                  bool      // TLS for the HTTP API
-	EnableRPC                   bool      // TLS for RPC and Raft
-	VerifyServerHostname        bool      // a server's certificate must be for server.<region>.nomad
-	VerifyHTTPSClient           bool      // HTTP clients must present a certificate (mutual TLS)
-	RPCUpgradeMode              bool      // servers also accept RPC without TLS, while the cluster migrates to TLS
-	CAFile                      string    // CA certificate file
-	CertFile                    string    // certificate file
-	KeyFile                     string    // private key file
-	TLSMinVersion               string    // minimum TLS version, such as tls12; empty for Nomad's default
-	TLSCipherSuites             string    // comma-separated cipher suites; empty for Nomad's default
-	TLSPreferServerCipherSuites bool      // the server's order of cipher suites is used (until 1.8)
-	Checksum                    string    // SHA-256 of the files, which the agent uses to detect changes
-	KeyLoader                   *struct{} // internal to the agent, always empty
+	EnableHTTP                  bool   // TLS for the HTTP API
+	EnableRPC                   bool   // TLS for RPC and Raft
+	VerifyServerHostname        bool   // a server's certificate must be for server.<region>.nomad
+	VerifyHTTPSClient           bool   // HTTP clients must present a certificate (mutual TLS)
+	RPCUpgradeMode              bool   // servers also accept RPC without TLS, while the cluster migrates to TLS
+	CAFile                      string // CA certificate file
+	CertFile                    string // certificate file
+	KeyFile                     string // private key file
+	TLSMinVersion               string // minimum TLS version, such as tls12; empty for Nomad's default
+	TLSCipherSuites             string // comma-separated cipher suites; empty for Nomad's default
+	TLSPreferServerCipherSuites bool   // the server's order of cipher suites is used (until 1.8)
+
+	// Checksum is the SHA-256 hash of the files, or their MD5 hash before Nomad 2.0.5. The agent
+	// computes it from the files on disk for each request, so it does not tell you which certificate
+	// the agent has loaded.
+	Checksum string
+
+	KeyLoader *struct{} // internal to the agent, always empty
 }
 
 // Sentinel configures Sentinel policies, for Nomad Enterprise.
@@ -383,7 +397,10 @@ type Plugin struct {
 
 // UI configures the web UI.
 type UI struct {
-	Enabled               bool                    // the web UI is enabled; default true
+	// Enabled is true if the web UI is enabled. It defaults to true only if the configuration has no
+	// ui block. A ui block that does not set it turns the web UI off.
+	Enabled bool
+
 	ShowCLIHints          bool                    // CLI commands print links to the web UI; default true (since 1.10)
 	Consul                UILink                  // link to Consul's web UI
 	Vault                 UILink                  // link to Vault's web UI

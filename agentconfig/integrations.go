@@ -12,7 +12,7 @@ type Consul struct {
 
 	// The Consul agent.
 	Addr      Endpoint      // HTTP address
-	GRPCAddr  Endpoint      // gRPC address; empty for none
+	GRPCAddr  Endpoint      // gRPC address; empty for port 8502 on the host of Addr
 	Namespace string        // namespace for all requests; empty for none
 	Auth      secret.Secret // user and password for HTTP basic authentication; not redacted by the agent
 	Token     secret.Secret // ACL token; redacted by the agent
@@ -64,8 +64,8 @@ type Vault struct {
 	// Cluster.
 	Addr                Endpoint      // URL; default https://vault.service.consul:8200
 	Namespace           string        // namespace for all requests; empty for none
-	Token               secret.Secret // the server's Vault token; redacted by the agent until 1.9, but not since 1.10
-	ConnectionRetryIntv time.Duration // interval between connection attempts; default 30s
+	Token               secret.Secret // the server's Vault token; redacted by the agent until 1.9, and always empty since 1.10
+	ConnectionRetryIntv time.Duration // interval between connection attempts; default 30s; reported but ignored since 1.10
 
 	// TLS.
 	TLSSkipVerify *bool  // Vault's certificate is not verified
@@ -75,8 +75,11 @@ type Vault struct {
 	TLSCertFile   string // certificate file
 	TLSKeyFile    string // private key file
 
+	// Role is the default role for jobs that do not name one. In Nomad 1.6, it is instead the role
+	// from which servers derive Vault tokens for tasks. From 1.7 to 1.9, it serves both purposes.
+	Role string
+
 	// Workloads.
-	Role                 string        // default role for jobs that do not name one
 	JWTAuthBackendPath   string        // path of the auth method; default jwt-nomad (since 1.7)
 	DefaultIdentity      *Identity     // Vault workload identity for tasks (since 1.7)
 	TaskTokenTTL         time.Duration `wire:"text"` // TTL of task tokens; 0 for the default (until 1.9)
@@ -111,9 +114,10 @@ type Telemetry struct {
 	PrefixFilter                       []string // prefixes of metric names to allow (+) or block (-)
 	FilterDefault                      *bool    // metrics that match no prefix are sent; nil if not set
 
-	// Metric names.
-	DisableHostname bool // names are not prefixed with the hostname
-	UseNodeName     bool // names are prefixed with the node name instead of the hostname
+	// The "host" label of metrics. If both fields are true and a destination is enabled, the node
+	// name becomes part of the names of gauges instead of a label.
+	DisableHostname bool // metrics do not get the hostname as a label
+	UseNodeName     bool // the label holds the node name instead of the hostname
 
 	// Destinations. An empty address disables the destination.
 	PrometheusMetrics bool     // the metrics API supports the Prometheus format
@@ -135,7 +139,7 @@ type Telemetry struct {
 	CirconusCheckInstanceID            string        // source of the metrics; empty for host and application
 	CirconusCheckSearchTag             string        // tag used to find the check
 	CirconusCheckTags                  string        // tags of the check, separated by commas
-	CirconusCheckDisplayName           string        // display name; empty for CirconusCheckInstanceID
+	CirconusCheckDisplayName           string        // display name; empty for "Nomad"
 
 	// Circonus: broker.
 	CirconusBrokerID        string // broker ID; empty for any broker

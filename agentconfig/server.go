@@ -7,7 +7,7 @@ import (
 )
 
 // Server configures a server agent, which schedules allocations. A zero duration or a nil pointer means that the server uses its
-// default.
+// default, unless a garbage collection threshold is configured as "0s".
 type Server struct {
 	Enabled bool // the agent is a server
 
@@ -16,11 +16,12 @@ type Server struct {
 	AuthoritativeRegion string        // region from which all others replicate tokens and policies; empty for the server's own region
 	ServerJoin          ServerJoin    // how the server finds other servers at startup
 	RejoinAfterLeave    bool          // the server rejoins at startup even if it had left
-	StartTimeout        time.Duration `wire:"text"` // startup timeout; default 30s (since 1.10.1)
-	LogFile             string        // log file of the server (since 1.10.4)
+	StartTimeout        time.Duration `wire:"text"` // startup timeout; 0 for the default, 30s (since 1.10.1)
+	LogFile             string        // always empty, even if the configuration file sets it (since 1.10.4)
 	OIDCIssuer          Endpoint      // issuer of workload identities; empty for no OIDC discovery (since 1.7)
 
-	// Replaced by ServerJoin in 0.10.
+	// Replaced by ServerJoin in 0.10. If RetryJoin is set, a server moves RetryJoin,
+	// RetryMaxAttempts and RetryInterval into ServerJoin, and reports them as zero here.
 	StartJoin        []Endpoint    // as in ServerJoin
 	RetryJoin        []Endpoint    // as in ServerJoin
 	RetryMaxAttempts int           // as in ServerJoin
@@ -29,22 +30,28 @@ type Server struct {
 	// Raft.
 	DataDir               string         // directory for the server's state; empty for "server" in Config.DataDir
 	RaftProtocol          int            // Raft protocol version; default 3
-	RaftMultiplier        *int           // scaling factor for Raft timeouts; default 1
+	RaftMultiplier        *int           // scaling factor for Raft timeouts; nil for the default, 1
 	RaftSnapshotThreshold *int           // number of log entries that triggers a snapshot
 	RaftSnapshotInterval  *time.Duration `wire:"text"` // interval between checks of that threshold
 	RaftTrailingLogs      *int           // number of log entries kept after a snapshot
 	RaftLogStoreConfig    *RaftLogStore  // Raft log store (since 2.0)
-	RaftBoltConfig        *RaftBolt      // BoltDB settings for the Raft log store; superseded by RaftLogStoreConfig
+
+	// RaftBoltConfig holds the BoltDB settings for the Raft log store, and is superseded by
+	// RaftLogStoreConfig. Since Nomad 2.0, a server reports nil even if it uses these settings.
+	RaftBoltConfig *RaftBolt
 
 	// Clients.
-	HeartbeatGrace         time.Duration       // how late a heartbeat may be; default 10s
-	MinHeartbeatTTL        time.Duration       // minimum interval between heartbeats; default 10s
-	MaxHeartbeatsPerSecond float64             // target heartbeat rate across all clients; 0 for the default, 50
-	FailoverHeartbeatTTL   time.Duration       // heartbeat TTL after a leader election; default 5m
-	ClientIntroduction     *ClientIntroduction // introduction tokens for new clients; nil if not set (since 1.11)
+	HeartbeatGrace         time.Duration // how late a heartbeat may be; 0 for the default, 10s
+	MinHeartbeatTTL        time.Duration // minimum interval between heartbeats; 0 for the default, 10s
+	MaxHeartbeatsPerSecond float64       // target heartbeat rate across all clients; 0 for the default, 50
+	FailoverHeartbeatTTL   time.Duration // heartbeat TTL after a leader election; 0 for the default, 5m
+
+	// ClientIntroduction configures introduction tokens for new clients (since 1.11). If it is not
+	// set, an agent that has read a configuration file reports an empty block rather than nil.
+	ClientIntroduction *ClientIntroduction
 
 	// Scheduling.
-	NumSchedulers            *int                 // number of evaluations processed in parallel; default one per CPU
+	NumSchedulers            *int                 // number of evaluations processed in parallel; nil for the default, one per CPU
 	EnabledSchedulers        []string             // schedulers that run; empty for all
 	DefaultSchedulerConfig   *SchedulerConfig     // initial settings of a new cluster; nil if not set
 	PlanRejectionTracker     PlanRejectionTracker // handling of nodes that reject many plans
@@ -52,31 +59,33 @@ type Server struct {
 	DeploymentQueryRateLimit float64              // deployment queries per second; 0 for the default, 100
 
 	// Jobs.
-	JobDefaultPriority *int   // priority of a job that does not set one; default 50
-	JobMaxPriority     *int   // maximum job priority; default 100
-	JobMaxCount        *int   // maximum number of instances of a job; default 50000 (since 1.11)
+	JobDefaultPriority *int   // priority of a job that does not set one; nil for the default, 50
+	JobMaxPriority     *int   // maximum job priority; nil for the default, 100
+	JobMaxCount        *int   // maximum number of instances of a job; nil for the default, 50000 (since 1.11)
 	JobMaxSourceSize   string // maximum size of a job's source that is stored; default 1M, 0 to store none
 	JobTrackedVersions int    // number of job versions that are kept; default 6 (since 1.6.2)
 
 	// Events and search.
 	EnableEventBroker bool   // the event stream is enabled; default true
-	EventBufferSize   int    // number of events kept in memory; default 100
+	EventBufferSize   int    // number of Raft writes whose events are kept in memory; default 100
 	Search            Search // search in the web UI
 
 	// Garbage collection. A threshold is the age at which an object can be removed, and an interval is the time between collections.
-	NodeGCThreshold           time.Duration `wire:"text"` // nodes that are down; default 24h
-	JobGCInterval             time.Duration `wire:"text"` // interval between job collections; default 5m
-	JobGCThreshold            time.Duration `wire:"text"` // terminal jobs; default 4h
-	EvalGCThreshold           time.Duration `wire:"text"` // evaluations, except for batch jobs; default 1h
-	BatchEvalGCThreshold      time.Duration `wire:"text"` // evaluations for batch jobs; default 24h
-	DeploymentGCThreshold     time.Duration `wire:"text"` // deployments; default 1h
-	CSIVolumeClaimGCInterval  time.Duration `wire:"text"` // interval between collections of CSI volume claims; default 5m
-	CSIVolumeClaimGCThreshold time.Duration `wire:"text"` // CSI volume claims; default 5m
-	CSIPluginGCThreshold      time.Duration `wire:"text"` // CSI plugins; default 1h
-	ACLTokenGCThreshold       time.Duration `wire:"text"` // expired ACL tokens; default 1h
-	RootKeyGCInterval         time.Duration `wire:"text"` // interval between collections of encryption keys; default 10m
-	RootKeyGCThreshold        time.Duration `wire:"text"` // unused encryption keys; default 1h
-	RootKeyRotationThreshold  time.Duration `wire:"text"` // age at which a key is rotated, not removed; default 720h
+	// A threshold that is configured as "0s" decodes as 0, like one that is not set, but Nomad then
+	// uses an age of zero instead of the default.
+	NodeGCThreshold           time.Duration `wire:"text"` // nodes that are down; 0 for the default, 24h
+	JobGCInterval             time.Duration `wire:"text"` // interval between job collections; 0 for the default, 5m
+	JobGCThreshold            time.Duration `wire:"text"` // terminal jobs; 0 for the default, 4h
+	EvalGCThreshold           time.Duration `wire:"text"` // evaluations, except for batch jobs; 0 for the default, 1h
+	BatchEvalGCThreshold      time.Duration `wire:"text"` // evaluations for batch jobs; 0 for the default, 24h
+	DeploymentGCThreshold     time.Duration `wire:"text"` // deployments; 0 for the default, 1h
+	CSIVolumeClaimGCInterval  time.Duration `wire:"text"` // interval between collections of CSI volume claims; 0 for the default, 5m
+	CSIVolumeClaimGCThreshold time.Duration `wire:"text"` // CSI volume claims; 0 for the default, 5m
+	CSIPluginGCThreshold      time.Duration `wire:"text"` // CSI plugins; 0 for the default, 1h
+	ACLTokenGCThreshold       time.Duration `wire:"text"` // expired ACL tokens; 0 for the default, 1h
+	RootKeyGCInterval         time.Duration `wire:"text"` // interval between collections of encryption keys; 0 for the default, 10m
+	RootKeyGCThreshold        time.Duration `wire:"text"` // unused encryption keys; 0 for the default, 1h
+	RootKeyRotationThreshold  time.Duration `wire:"text"` // age at which a key is rotated, not removed; 0 for the default, 720h
 
 	// Nomad Enterprise.
 	LicensePath     string        // license file
@@ -127,8 +136,8 @@ type SchedulerConfig struct {
 	RejectJobRegistration         bool       // only management tokens can register jobs
 	PauseEvalBroker               bool       // the evaluation broker is paused
 	NodeLimitForFeasibilityChecks int        // number of nodes that are checked for spread; 0 for 100 (since 2.0.1)
-	CreateIndex                   uint64     // Raft index at which it was created
-	ModifyIndex                   uint64     // Raft index at which it was last modified
+	CreateIndex                   uint64     // Raft index; always 0 in an agent's configuration
+	ModifyIndex                   uint64     // Raft index; always 0 in an agent's configuration
 }
 
 // Preemption selects which kinds of jobs can preempt jobs with a lower priority.
@@ -147,6 +156,9 @@ type PlanRejectionTracker struct {
 }
 
 // Search configures searches in the web UI and the API.
+//
+// The defaults apply only if the configuration has no search block. If it has one, every setting
+// that the block leaves out is 0 or false.
 type Search struct {
 	FuzzyEnabled  bool // fuzzy search is enabled; default true
 	LimitQuery    int  // maximum number of objects that a fuzzy search examines; default 20
@@ -159,11 +171,11 @@ type Search struct {
 // These are the values of the agent's configuration file. They apply only when a cluster is first
 // formed, and an existing cluster ignores them.
 type Autopilot struct {
-	CleanupDeadServers      *bool         // dead servers are removed when new ones join; default true
+	CleanupDeadServers      *bool         // dead servers are removed periodically; nil for the default, true
 	LastContactThreshold    time.Duration // how long a server may go without contact with the leader and still be healthy; default 200ms
 	MaxTrailingLogs         int           // how many log entries a server may lag behind and still be healthy; default 250
 	MinQuorum               int           // Autopilot removes no server if fewer than this number would remain; 0 for no such limit
-	ServerStabilizationTime time.Duration // how long a new server must be healthy before it is added; default 10s
+	ServerStabilizationTime time.Duration // how long a new server must be healthy before it becomes a voter; default 10s
 	EnableRedundancyZones   *bool         // redundancy zones are enabled; Nomad Enterprise
 	DisableUpgradeMigration *bool         // upgrade migrations are disabled; Nomad Enterprise
 	EnableCustomUpgrades    *bool         // upgrade migrations use UpgradeVersion; Nomad Enterprise

@@ -20,6 +20,8 @@ import (
 // Stats holds an agent's counters and states, by group. Every agent has the group runtime. A server also has the groups nomad, raft and
 // serf, and a client agent has the group client. All values are strings. The methods parse the most useful values, and return zero for
 // a value that the agent does not report.
+//
+// Up to and including Nomad 1.9, a server also has the group vault.
 type Stats map[string]map[string]string
 
 // String returns the Raft state of a server and the node ID of a client agent.
@@ -72,7 +74,8 @@ func (s Stats) LastLogIndex() uint64 { return s.number("raft", "last_log_index")
 // LastContact returns how long ago a server last heard from its leader. It is 0 on the leader itself. The bool is false if the server
 // has never heard from a leader, or if the agent is not a server.
 //
-// Nomad 1.6 and 1.7 also reset this time during an election.
+// A server also resets this time when it votes for another server in an election. Before Nomad 1.9,
+// this happens even if too few servers are left to elect a leader.
 func (s Stats) LastContact() (time.Duration, bool) {
 	text := s["raft"]["last_contact"]
 	if text == "0" {
