@@ -235,6 +235,9 @@ func (c *comparison) isSame(path string, a, b reflect.Value) bool {
 	if setting, ok := a.Interface().(Setting); ok && setting.hasSameValue(b.Interface().(Setting)) {
 		return true
 	}
+	if list, ok := a.Interface().([]Endpoint); ok && isSameWhenStored(path, list, b.Interface().([]Endpoint)) {
+		return true
+	}
 	plainA, plainB := plain(a), plain(b)
 	if strings.Contains(plainA+plainB, show.Mark) {
 		return text(a) == text(b)

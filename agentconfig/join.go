@@ -61,3 +61,17 @@ func advertises(server *Config, address string) bool {
 	host, _, _ := net.SplitHostPort(server.AdvertiseAddrs.Serf)
 	return address == server.AdvertiseAddrs.Serf || host != "" && strings.Trim(address, "[]") == host
 }
+
+// isSameWhenStored reports whether two lists are the same if their commands are redacted like
+// addresses. Older baselines store them that way, so "<redacted>@example.org" must still match the
+// command "exec=list -u ops@example.org".
+func isSameWhenStored(setting string, a, b []Endpoint) bool {
+	stored := func(list []Endpoint) []string {
+		var redacted []Endpoint
+		for _, address := range list {
+			redacted = append(redacted, NewEndpoint(address.redactAsAddress()))
+		}
+		return joinSet(setting, redacted)
+	}
+	return slices.Equal(stored(a), stored(b))
+}

@@ -117,6 +117,12 @@ func TestEndpointHidesSecretParts(t *testing.T) {
 		"provider=aws tag_key=a secret_access_key=hunter2": "provider=aws <redacted>",
 		`secret_access_key=hunter2 provider="aws"`:         "provider=aws <redacted>",
 		"token=hunter2": "<redacted>",
+
+		"exec=list -k hunter2 https://host/servers?role=nomad": "<redacted>",
+		"exec=list -u ops@example.org -p hunter2":              "<redacted>",
+		" exec=list -k hunter2 https://ops@host":               "<redacted>",
+		"exec=discover provider=aws key=hunter2":               "provider=aws <redacted>",
+		"https://host/x?exec=hunter2":                          "https://host/x?<redacted>",
 	} {
 		assert.Equal(t, want, NewEndpoint(text).String())
 		assert.Equal(t, text, NewEndpoint(text).Reveal())
@@ -125,5 +131,29 @@ func TestEndpointHidesSecretParts(t *testing.T) {
 		var shown string
 		require.NoError(t, json.Unmarshal(encoded, &shown))
 		assert.Equal(t, want, shown)
+	}
+}
+
+// TestStoredCommands compares commands with the texts that baselines can hold for them.
+func TestStoredCommands(t *testing.T) {
+	joining := func(address, command string) *Config {
+		c := new(Config)
+		c.Server.RetryJoin = []Endpoint{NewEndpoint(address), NewEndpoint(command)}
+		return c
+	}
+	for command, stored := range map[string]string{
+		"exec=list -k hunter2 https://host/?role=nomad": "exec=list -k hunter2 https://host/?<redacted>",
+		"exec=list -u ops@example.org -p hunter2":       "<redacted>@example.org -p hunter2",
+		"exec=list -u ops@example.org":                  "<redacted>@example.org",
+		"exec=ssh ops@bastion list":                     "<redacted>",
+		"exec=discover provider=aws key=hunter2":        "provider=aws <redacted>",
+	} {
+		server := joining("a", command)
+		assert.Empty(t, Diff(joining("a", stored), server), command)
+		for _, other := range []*Config{joining("b", stored), joining("a", "<redacted>@other"), joining("a", command+"x")} {
+			differences := Diff(other, server)
+			assert.Len(t, differences, 1, command)
+			check(t, fmt.Sprint(differences), command)
+		}
 	}
 }

@@ -28,9 +28,23 @@ func (e Endpoint) Reveal() string { return e.text.Reveal() }
 
 var provider = regexp.MustCompile(`\bprovider="?(\w+)`)
 
+// command matches a command in retry_join. It also matches the end of one in a stored baseline, in
+// which only the text before an @ may have been redacted.
+var command = regexp.MustCompile(`^\s*exec=|^<redacted>@.* \S`)
+
 // String returns the text with secrets replaced by "<redacted>": the user info and query of a URL, and all settings of a go-discover
-// expression except the provider.
+// expression except the provider. A command, which begins with "exec=", is replaced as a whole. If it
+// contains "provider=", it is printed like a go-discover expression.
 func (e Endpoint) String() string {
+	if command.MatchString(e.Reveal()) && !provider.MatchString(show.Line(e.Reveal())) {
+		return "<redacted>"
+	}
+	return e.redactAsAddress()
+}
+
+// redactAsAddress redacts the text as an address or a go-discover expression. For a command, the
+// result can contain secrets.
+func (e Endpoint) redactAsAddress() string {
 	text := show.Line(e.Reveal())
 	if match := provider.FindStringSubmatch(text); match != nil {
 		return "provider=" + match[1] + " <redacted>"
