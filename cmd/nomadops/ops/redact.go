@@ -75,6 +75,10 @@ var (
 	// password = "…", "secret_id":"…" and {Password:…}.
 	secretField = regexp.MustCompile(`(` + secretNames + `(?:=| = |\\*["']\s*:\s*|:))(` + quoted + `|` + escaped + `|'[^']*'|\[(?:` + quoted + `|[^\]"])*\]|[^\s,;&}\]]+)`)
 
+	// secretAssignment matches the name of a secret, an equals sign, and everything up to the next
+	// white space. Unlike secretField, it does not stop at punctuation, which a password can contain.
+	secretAssignment = regexp.MustCompile(`(` + secretNames + `=)(\S+)`)
+
 	// continuedValue matches the prefix that Nomad's logger puts on each line of a multi-line value,
 	// and any prefix that journalctl has put before it. Such lines follow a line like "args=".
 	continuedValue = regexp.MustCompile(`^(?:[^\]]*\]:)?\s+\|`)
@@ -95,13 +99,16 @@ var taskField = regexp.MustCompile(`(?s)(\b(?:` + strings.ReplaceAll(taskFields,
 // quoted and can span several lines, so only the words that Nomad puts after them mark their end.
 var scriptArguments = regexp.MustCompile(`(?s)(with arguments:? )\[(?:.*\]( on change|\. Exit code)|.*)`)
 
-// secretForms lists the patterns that recognize secrets by their form. A match is replaced by its first
+// A secretForm is a pattern that recognizes a secret by its form. A match is replaced by its first
 // group, the redaction mark, and its second group if it has one. To save time, a pattern is only tried
 // on a text that contains one of its keywords, in upper or lower case.
-var secretForms = []struct {
+type secretForm struct {
 	keywords []string
 	pattern  *regexp.Regexp
-}{
+}
+
+// secretForms lists the forms that are redacted before the fields with the name of a secret.
+var secretForms = []secretForm{
 	{strings.Fields(taskFields), taskField},
 	{[]string{"with arguments"}, scriptArguments},
 	// Nomad logs the metadata of a Consul service in Go syntax.
@@ -115,6 +122,22 @@ var secretForms = []struct {
 	// Vault's service, batch and recovery tokens have these prefixes.
 	{[]string{"hvs.", "hvb.", "hvr."}, regexp.MustCompile(`()\bhv[sbr]\.[\w-]{20,}`)},
 	{[]string{"private key-----"}, regexp.MustCompile(`(?s)(PRIVATE KEY-----).+`)},
+}
+
+// lateForms lists the forms that are redacted after the fields with the name of a secret, because
+// they could otherwise remove such a name and leave its value. Their closing quotes are optional,
+// because a quote may have been redacted together with a value.
+var lateForms = []secretForm{
+	// If a URL's password contains /, ? or #, Go takes its beginning for a port. The error quotes
+	// that port, and also the URL, which can be cut off before the @.
+	{[]string{"invalid port "}, regexp.MustCompile(`(parse \\*"[^\s/]*//)\S*?((?:\\*":)? invalid port )`)},
+	{[]string{"invalid port "}, regexp.MustCompile(`(invalid port \\*":).*?((?:\\*")? after host|$)`)},
+	// A task fails with this error if its arguments were written into its command.
+	{[]string{"could not be found"}, regexp.MustCompile(`(binary \\*"[^\s"]* ).+?((?:\\*")? could not be found|$)`)},
+	// At the level trace, the template runner logs each value that it reads from Consul's KV store.
+	{[]string{"kv.block(", "kv.get("}, regexp.MustCompile(`(kv\.(?:block|get)\(.*? returned )\\*".*`)},
+	// This service tag gives Traefik a list of users with the hashes of their passwords.
+	{[]string{"basicauth.users="}, regexp.MustCompile(`(?i)(basicauth\.users=(?:\\*")?)(?:[^\s"]+, +)*[^\s"]+`)},
 }
 
 // userInfo matches the user and password in a URL. A user alone also counts, because it can be a token.
@@ -148,14 +171,31 @@ func (r redactor) text(text string) string {
 		})
 	}
 	lower := strings.ToLower(text)
-	for _, form := range secretForms {
+	hasSecretName := mayHaveSecretName(lower)
+	text = redactForms(secretForms, text, lower)
+	if hasSecretName {
+		text = redactFields(text)
+	}
+	text = redactExecCommands(text)
+	text = redactForms(lateForms, text, lower)
+	if hasSecretName {
+		text = redactAssignments(text)
+	}
+	return text
+}
+
+// redactForms applies each form to text if one of its keywords is in lower, the text in lower case.
+func redactForms(forms []secretForm, text, lower string) string {
+	for _, form := range forms {
 		if containsAny(lower, form.keywords) {
 			text = form.pattern.ReplaceAllString(text, "${1}"+show.Mark+"${2}")
 		}
 	}
-	if !mayHaveSecretName(lower) {
-		return text
-	}
+	return text
+}
+
+// redactFields hides the value of each field that has the name of a secret.
+func redactFields(text string) string {
 	return replaceSubmatches(secretField, text, func(match []string) string {
 		isSourceLine := strings.HasSuffix(match[1], ".go:")
 		if isSourceLine || isHarmless(strings.Trim(match[2], `"'\`)) {
@@ -163,6 +203,26 @@ func (r redactor) text(text string) string {
 		}
 		return match[1] + show.Mark
 	})
+}
+
+// redactAssignments hides what redactFields has left of a value such as password=ab&cd. It must run
+// afterwards, because in token=a,password="b c" it would hide the second name but not all of its
+// value. To save time, it tries the pattern only on words that can contain the name of a secret.
+func redactAssignments(text string) string {
+	words := strings.Split(text, " ")
+	for i, word := range words {
+		if !strings.Contains(word, "=") || !mayHaveSecretName(strings.ToLower(word)) {
+			continue
+		}
+		words[i] = replaceSubmatches(secretAssignment, word, func(match []string) string {
+			value := strings.Trim(match[2], `"'\`)
+			if value == show.Mark || isHarmless(value) {
+				return match[0]
+			}
+			return match[1] + show.Mark
+		})
+	}
+	return strings.Join(words, " ")
 }
 
 // mayHaveKnown is a quick test of whether a text can contain a known secret. It looks only for the
@@ -272,7 +332,8 @@ func (r redactor) entry(e nomad.LogEntry, state *multilineState) nomad.LogEntry 
 		e.Message = show.Mark
 	}
 	beginsSecretField := strings.HasSuffix(line, "=") && secretName.MatchString(line[:len(line)-1])
-	state.inField = beginsSecretField || scriptArguments.MatchString(line)
+	beginsCommand := e.Level == "" && continuedValue.MatchString(line) && execPrefix.MatchString(line)
+	state.inField = beginsSecretField || beginsCommand || scriptArguments.MatchString(line)
 	if strings.Contains(line, "PRIVATE KEY-----") {
 		state.inKey = !strings.Contains(line, "-----END")
 	}

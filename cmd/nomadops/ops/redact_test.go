@@ -2,6 +2,8 @@ package ops
 
 import (
 	"encoding/json"
+	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -30,7 +32,7 @@ func TestRedactText(t *testing.T) {
 		`error="failed: command=\"app XX\""`:                           `error="failed: command=<redacted>`,
 		`launching: args='-p XX' task=web`:                             `launching: args=<redacted> task=web`,
 		`exec session starting: command=["db", "-pXX"] tty=true`:       `exec session starting: command=<redacted> tty=true`,
-		`path="/v1/client/allocation/1/exec?command=%5BXX%5D&task=db"`: `path="/v1/client/allocation/1/exec?command=<redacted>&task=db"`,
+		`path="/v1/client/allocation/1/exec?command=%5BXX%5D&task=db"`: `path="/v1/client/allocation/1/exec?command=<redacted>`,
 		`error="start --- args=[\"app\" \"] XX\"]: exec format error"`: `error="start --- args=<redacted> exec format error"`,
 		`Template ran script reload with arguments [-p XX] on change`:  `Template ran script reload with arguments <redacted> on change`,
 		"ran script sh with arguments: [-c a\nXX]. Exit code: 0":       `ran script sh with arguments: <redacted>. Exit code: 0`,
@@ -53,16 +55,106 @@ func TestRedactText(t *testing.T) {
 		`image redis:7@sha256:0a1b: failed to derive token: no leader`: "",
 		`encrypted=true token_ttl=30s address=http://10.0.0.1:4646/v1`: "",
 	} {
-		if want == "" {
-			want = text
+		assertRedacted(t, r, text, want)
+	}
+}
+
+// assertRedacted checks a text as a log message, as a field of a JSON log and in a document. If want
+// is empty, the text must not change.
+func assertRedacted(t *testing.T, r redactor, text, want string) {
+	t.Helper()
+	if want == "" {
+		want = text
+	}
+	entry := r.entry(nomad.LogEntry{Message: text, Fields: map[string]any{"field": text}}, new(multilineState))
+	assert.Equal(t, want, entry.Message)
+	assert.Equal(t, want, entry.Fields["field"])
+	document, _ := json.Marshal([]string{text})
+	document, err := r.json(document)
+	require.NoError(t, err)
+	var got []string
+	require.NoError(t, json.Unmarshal(document, &got))
+	assert.Equal(t, []string{want}, got)
+}
+
+// TestRedactExecCommands has the commands of retry_join in text logs, and as values of a JSON log.
+func TestRedactExecCommands(t *testing.T) {
+	for text, want := range map[string]string{
+		`servers="10.0.0.2 exec=list -p XX exec=other XX"`:        `servers="10.0.0.2 exec=<redacted>"`,
+		`join_config="exec=list -p XX" error="exit code 1"`:       `join_config="exec=<redacted>" error="exit code 1"`,
+		`join_config="exec=list -p XX=" error=EOF`:                `join_config="exec=<redacted>" error=EOF`,
+		`join_config="exec=list \"X\" a=X\\" b=XX" error="a b"`:   `join_config="exec=<redacted>" error="a b"`,
+		`join_config="exec=list XX token=XX" error="a b"`:         `join_config="exec=<redacted> error="a b"`,
+		`join_config="exec=list XX\" error="a b"`:                 `join_config="exec=<redacted> error="a b"`,
+		`join_config=exec=/bin/XX error="a b"`:                    `join_config=exec=<redacted> error="a b"`,
+		`a="exec=list XX" b="exec=list XX" n=1`:                   `a="exec=<redacted>" b="exec=<redacted>" n=1`,
+		`servers="exec=list cut short XX`:                         `servers="exec=<redacted>`,
+		`exec=list -u "XX" error="XX"`:                            `exec=<redacted>`,
+		"provider=a tag=\"b\" exec=list \"XX\" a=XX\nXX":          `provider=a tag="b" exec=<redacted>`,
+		`attributes="driver.raw_exec=1 driver.exec=1" raw_exec=1`: "",
+	} {
+		assertRedacted(t, redactor{}, text, want)
+	}
+
+	var lines multilineState
+	var got []string
+	for _, line := range []string{"  join_config=", "  | exec=list XX", "  | -p XX", "  error=", "  | refused"} {
+		got = append(got, redactor{}.entry(nomad.LogEntry{Message: line}, &lines).Message)
+	}
+	assert.Equal(t, []string{"  join_config=", "  | exec=<redacted>", "  | <redacted>", "  error=", "  | refused"}, got)
+}
+
+// TestRedactPunctuation checks that only white space ends a value without quotes.
+func TestRedactPunctuation(t *testing.T) {
+	for _, punctuation := range []string{"&", ",", ";", "]", "}", `\"`, "[X]", `\"X\"`} {
+		for _, beginning := range []string{"XX", "", "5s"} {
+			text := `servers="user=ops password=` + beginning + punctuation + `XX tag=a"`
+			assertRedacted(t, redactor{}, text, `servers="user=ops password=<redacted> tag=a"`)
 		}
-		assert.Equal(t, want, r.entry(nomad.LogEntry{Message: text}, new(multilineState)).Message)
-		document, _ := json.Marshal([]string{text})
-		document, err := r.json(document)
-		require.NoError(t, err)
-		var got []string
-		require.NoError(t, json.Unmarshal(document, &got))
-		assert.Equal(t, []string{want}, got)
+	}
+	for text, want := range map[string]string{
+		`token=XX,password="X X" n=1`: `token=<redacted> n=1`,
+		`token=XX;secret = XX n=1`:    `token=<redacted> = <redacted> n=1`,
+		`error="bad token=\"X X\""`:   `error="bad token=<redacted>"`,
+		`token="" a="encrypted=true"`: "",
+	} {
+		assertRedacted(t, redactor{}, text, want)
+	}
+}
+
+// TestRedactInvalidPort has Go's errors for URLs whose password is not escaped.
+func TestRedactInvalidPort(t *testing.T) {
+	for _, user := range []string{"deploy", "x-access-token", "ops@example.org"} {
+		for _, password := range []string{"XX/XX", "XX?XX", "XX#XX", "XX:XX#XX", "XX/X@XX#XX", "XX?X=XX#XX", "XXPass=X#X"} {
+			_, err := url.Parse("https://" + user + ":" + password + "@host/app.tar.gz")
+			require.ErrorContains(t, err, "XX")
+			for _, text := range []string{err.Error(), fmt.Sprintf("error=%q", err)} {
+				got := redactor{}.text(text)
+				assert.NotContains(t, got, "X", text)
+				assert.Regexp(t, "parse .* invalid port .* after host", got)
+			}
+		}
+	}
+	assertRedacted(t, redactor{}, `parse "https://deploy:XX": invalid port ":XX" after host`,
+		`parse "https://<redacted>": invalid port ":<redacted>" after host`)
+	assertRedacted(t, redactor{}, `invalid port "http": port label not found`, "")
+}
+
+// TestRedactTaskSecrets has a command with arguments, values from Consul, and a service tag.
+func TestRedactTaskSecrets(t *testing.T) {
+	for text, want := range map[string]string{
+		`binary "backup -u root -pXX" could not be found`:           `binary "backup <redacted>" could not be found`,
+		`error="binary \"db \\"XX\\" XX\" could not be found" n=1`:  `error="binary \"db <redacted>\" could not be found" n=1`,
+		`binary "db XX token=XX" could not be found`:                `binary "db <redacted> could not be found`,
+		`error="binary \"backup\" could not be found"`:              "",
+		`kv.block(app/db): returned "X\" X"`:                        `kv.block(app/db): returned <redacted>`,
+		`kv.get(app/db@dc1): returned "XX"`:                         `kv.get(app/db@dc1): returned <redacted>`,
+		`kv.block(app/db): returned nil`:                            "",
+		`traefik.http.middlewares.ui.basicauth.users=ops:$2y$X/X.X`: `traefik.http.middlewares.ui.basicauth.users=<redacted>`,
+		`tags=["ui.basicAuth.users=a:XX,b:XX, c:XX", "web"]`:        `tags=["ui.basicAuth.users=<redacted>", "web"]`,
+		`ui.basicauth.usersfile=/etc/users`:                         "",
+	} {
+		assertRedacted(t, redactor{}, text, want)
 	}
 }
 
@@ -110,6 +202,7 @@ func TestRedactCommandLines(t *testing.T) {
 func FuzzRedact(f *testing.F) {
 	f.Add(`{"a":[{"Meta":{"b":"c"}},"token=\"x"]}`)
 	f.Add(`args=["a`)
+	f.Add(`a="exec=b" c=exec=d password=&e`)
 	f.Fuzz(func(t *testing.T, text string) {
 		if got, err := (redactor{}).json([]byte(text)); json.Valid([]byte(text)) {
 			require.NoError(t, err)
