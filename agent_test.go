@@ -412,3 +412,38 @@ func TestKeyAfterSlashIsRedacted(t *testing.T) {
 	require.ErrorContains(t, err, "<redacted>")
 	assert.NotContains(t, err.Error(), "QQ")
 }
+
+// TestSecretInAddress checks that an address with a secret is neither sent nor quoted.
+func TestSecretInAddress(t *testing.T) {
+	client := testkit.Serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Error("a request was sent:", r.URL)
+	}))
+	for address, want := range map[string]string{
+		"provider=aws secret_access_key=S3CRET":   "address with provider=: only retry_join",
+		"provider=aws secret_access_key=S3CRET/x": "address with provider=: only retry_join",
+		"secret_access_key=S3CRET provider=aws":   "address with provider=: only retry_join",
+		"exec=list -p S3CRET":                     "address with exec=: only retry_join",
+		" exec=list -p S3CRET /etc/servers":       "address with exec=: only retry_join",
+		"https://ops:S3CRET@host":                 `address "https://<redacted>@host": want host:port`,
+		"ops:S3CRET@host":                         `address "<redacted>@host": want host:port`,
+		"https://host?token=S3CRET":               `address "https://host?<redacted>": want host:port`,
+	} {
+		_, joinErr := client.Agent.Join(t.Context(), "a:1", address)
+		for _, err := range []error{joinErr, client.Agent.UpdateServers(t.Context(), "a:1", address)} {
+			require.ErrorIs(t, err, nomad.ErrInvalidArgument, address)
+			assert.ErrorContains(t, err, want)
+			assert.NotContains(t, err.Error(), "S3CRET")
+		}
+	}
+}
+
+// TestJoinWithOddName checks that a member's name is not mistaken for an address with a secret.
+func TestJoinWithOddName(t *testing.T) {
+	addresses := []string{"my server.global/a:1", "rack=1.global/a:1", "s:1@eu.global/a:1", "cloud-provider=a.global/a:1", "exec:1"}
+	client := testkit.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		assert.Equal(t, addresses, r.URL.Query()["address"])
+		w.Write([]byte(`{"num_joined": 5}`))
+	}))
+	_, err := client.Agent.Join(t.Context(), addresses...)
+	assert.NoError(t, err)
+}
