@@ -133,7 +133,7 @@ var lateForms = []secretForm{
 	{[]string{"invalid port "}, regexp.MustCompile(`(parse \\*"[^\s/]*//)\S*?((?:\\*":)? invalid port )`)},
 	{[]string{"invalid port "}, regexp.MustCompile(`(invalid port \\*":).*?((?:\\*")? after host|$)`)},
 	// A task fails with this error if its arguments were written into its command.
-	{[]string{"could not be found"}, regexp.MustCompile(`(binary \\*"[^\s"]* ).+?((?:\\*")? could not be found|$)`)},
+	{[]string{"could not be found"}, regexp.MustCompile(`(binary \\*"(?:[^\s"]*|\\+"\S[^"]*") ).+?((?:\\*")? could not be found|$)`)},
 	// At the level trace, the template runner logs each value that it reads from Consul's KV store.
 	{[]string{"kv.block(", "kv.get("}, regexp.MustCompile(`(kv\.(?:block|get)\(.*? returned )\\*".*`)},
 	// This service tag gives Traefik a list of users with the hashes of their passwords.
@@ -324,7 +324,7 @@ func (r redactor) entry(e nomad.LogEntry, state *multilineState) nomad.LogEntry 
 		*state = multilineState{}
 	}
 	if state.inField && continuedValue.MatchString(line) {
-		e.Message = continuedValue.FindString(line) + " " + show.Mark
+		e.Message = r.text(continuedValue.FindString(line)) + " " + show.Mark
 		return e
 	}
 	e.Message = r.text(line)

@@ -102,6 +102,9 @@ func TestRedactExecCommands(t *testing.T) {
 		got = append(got, redactor{}.entry(nomad.LogEntry{Message: line}, &lines).Message)
 	}
 	assert.Equal(t, []string{"  join_config=", "  | exec=<redacted>", "  | <redacted>", "  error=", "  | refused"}, got)
+
+	likeJournal := nomad.LogEntry{Message: "  | token=XX [a]: | b"}
+	assert.NotContains(t, redactor{}.entry(likeJournal, &multilineState{inField: true}).Message, "XX")
 }
 
 // TestRedactPunctuation checks that only white space ends a value without quotes.
@@ -145,6 +148,7 @@ func TestRedactTaskSecrets(t *testing.T) {
 	for text, want := range map[string]string{
 		`binary "backup -u root -pXX" could not be found`:           `binary "backup <redacted>" could not be found`,
 		`error="binary \"db \\"XX\\" XX\" could not be found" n=1`:  `error="binary \"db <redacted>\" could not be found" n=1`,
+		`binary "\"/opt/my db\" XX" could not be found`:             `binary "\"/opt/my db\" <redacted>" could not be found`,
 		`binary "db XX token=XX" could not be found`:                `binary "db <redacted> could not be found`,
 		`error="binary \"backup\" could not be found"`:              "",
 		`kv.block(app/db): returned "X\" X"`:                        `kv.block(app/db): returned <redacted>`,
