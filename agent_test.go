@@ -425,6 +425,8 @@ func TestSecretInAddress(t *testing.T) {
 		"exec=list -p S3CRET":                     "address with exec=: only retry_join",
 		" exec=list -p S3CRET /etc/servers":       "address with exec=: only retry_join",
 		"https://ops:S3CRET@host":                 `address "https://<redacted>@host": want host:port`,
+		"[exec=list -p S3CRET /etc/servers]":      "address with exec=: only retry_join",
+		"ops:S3CRET/x@host":                       `address "<redacted>@host": want host:port`,
 		"ops:S3CRET@host":                         `address "<redacted>@host": want host:port`,
 		"https://host?token=S3CRET":               `address "https://host?<redacted>": want host:port`,
 	} {
