@@ -10,9 +10,13 @@ import (
 
 // Cluster is the result of [Look].
 type Cluster struct {
-	Regions  []*Region // sorted by name
-	Report   *Report   // the responses of each server, including servers that have left and still respond
-	Problems []error   // one for each given agent that belongs to no Region, because it does not respond or is in another gossip pool
+	Regions []*Region // sorted by name
+	Report  *Report   // the responses of each server, including servers that have left and still respond
+
+	// Problems has an error for each given agent that belongs to no Region, because it does not respond
+	// or is in another gossip pool. That includes an agent whose cluster only has the same server names
+	// and gossip addresses as the one that Regions and Report describe. See [WithAddress].
+	Problems []error
 
 	snapshot *snapshot
 }

@@ -139,6 +139,27 @@ func (obs observation) hasForeignLeader(raftAddresses map[string]bool) bool {
 	return obs.knowsLeader == Yes && !raftAddresses[obs.leader]
 }
 
+// listsOtherCluster reports whether the agent's member list and the pool have at least two names in
+// common, and the server IDs differ for all of them. One name is not enough, because a server that was
+// rebuilt has a new ID and lists only itself until it has joined. The list must not be nil.
+func (obs observation) listsOtherCluster(pool []nomad.Member) bool {
+	poolIDs := make(map[string]string, len(pool))
+	for _, m := range pool {
+		poolIDs[m.Name] = m.ID()
+	}
+	differing := 0
+	for _, m := range obs.view.Members {
+		switch id := poolIDs[m.Name]; {
+		case id == "" || m.ID() == "": // There is nothing to compare.
+		case id == m.ID():
+			return false
+		default:
+			differing++
+		}
+	}
+	return differing >= 2
+}
+
 // isFailingAgent reports whether an agent listens at the address, but did not list its members.
 func (obs observation) isFailingAgent() bool {
 	return obs.hasErrorResponse() || obs.isNomad && obs.view == nil
