@@ -422,6 +422,7 @@ func TestSecretInAddress(t *testing.T) {
 		"provider=aws secret_access_key=S3CRET":   "address with provider=: only retry_join",
 		"provider=aws secret_access_key=S3CRET/x": "address with provider=: only retry_join",
 		"secret_access_key=S3CRET provider=aws":   "address with provider=: only retry_join",
+		"region=a secret_access_key=S3CRET":       `address "<redacted>": want host:port`,
 		"exec=list -p S3CRET":                     "address with exec=: only retry_join",
 		" exec=list -p S3CRET /etc/servers":       "address with exec=: only retry_join",
 		"https://ops:S3CRET@host":                 `address "https://<redacted>@host": want host:port`,
@@ -447,5 +448,16 @@ func TestJoinWithOddName(t *testing.T) {
 		w.Write([]byte(`{"num_joined": 5}`))
 	}))
 	_, err := client.Agent.Join(t.Context(), addresses...)
+	assert.NoError(t, err)
+}
+
+// TestJoinWithIPv6Zone checks that the percent sign before a zone reaches the agent unchanged.
+func TestJoinWithIPv6Zone(t *testing.T) {
+	const address = "[fe80::1%eth0]:4648"
+	client := testkit.Serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		assert.Equal(t, []string{address}, r.URL.Query()["address"])
+		w.Write([]byte(`{"num_joined": 1}`))
+	}))
+	_, err := client.Agent.Join(t.Context(), address)
 	assert.NoError(t, err)
 }

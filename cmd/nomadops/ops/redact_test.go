@@ -88,6 +88,7 @@ func TestRedactExecCommands(t *testing.T) {
 		`join_config="exec=list XX\" error="a b"`:                 `join_config="exec=<redacted> error="a b"`,
 		`join_config=exec=/bin/XX error="a b"`:                    `join_config=exec=<redacted> error="a b"`,
 		`a="exec=list XX" b="exec=list XX" n=1`:                   `a="exec=<redacted>" b="exec=<redacted>" n=1`,
+		`a="5\" disk" b="exec=list -p XX" error="a b"`:            `a="5\" disk" b="exec=<redacted>" error="a b"`,
 		`servers="exec=list cut short XX`:                         `servers="exec=<redacted>`,
 		`exec=list -u "XX" error="XX"`:                            `exec=<redacted>`,
 		"provider=a tag=\"b\" exec=list \"XX\" a=XX\nXX":          `provider=a tag="b" exec=<redacted>`,
