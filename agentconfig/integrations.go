@@ -115,7 +115,7 @@ type Telemetry struct {
 	FilterDefault                      *bool    // metrics that match no prefix are sent; nil if not set
 
 	// The "host" label of metrics. If both fields are true and a destination is enabled, the node
-	// name becomes part of the names of gauges instead of a label.
+	// name can become part of the names of gauges instead of a label.
 	DisableHostname bool // metrics do not get the hostname as a label
 	UseNodeName     bool // the label holds the node name instead of the hostname
 

@@ -80,6 +80,10 @@ func (s *settings) gracePeriod() time.Duration {
 // tried at 4646 if the Client's address names another port, because that could reach an unrelated
 // agent on your own machine.
 //
+// If another cluster has the same server names and gossip addresses, its servers can be taken for
+// yours. Look reports that in Cluster.Problems if it notices, which it does not always. Different
+// server names keep the clusters apart.
+//
 // The scheme is that of the Client's address, so a Client with an https address never tries http. If
 // the address uses http but the Client has TLS settings, as behind a load balancer that adds TLS,
 // each port is tried with https first.
