@@ -95,7 +95,7 @@ func TestIDsOfGivenAgent(t *testing.T) {
 						agent.SetTag("id", "")
 					}
 				}
-				seen := lookAt(t, cluster, "server-2")
+				seen := lookAt(t, cluster, "server-1 server-2")
 				if !test.isOtherCluster {
 					assert.Empty(t, seen.Problems)
 					return
