@@ -73,3 +73,22 @@ func TestServersWithOneGossipAddress(t *testing.T) {
 		matches(t, runAs(t, "nomadops", "diff", "-address", addresses(cluster)).out, `^3 of 3 servers compared`)
 	})
 }
+
+// TestSharedGossipAddressWithLeader has two servers that work in Raft, although they advertise the
+// same gossip address. Real servers then keep dropping one of them from the gossip pool.
+func TestSharedGossipAddressWithLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		for _, agent := range cluster.Agents() {
+			changeMembers(t, agent, func(m *nomad.Member) {
+				if m.Name != "server-1.global" {
+					m.Addr = netip.MustParseAddr("127.0.0.2")
+					m.Port = 4648
+				}
+			})
+		}
+		got := runAs(t, "nomadops", "status", "-address", addresses(cluster))
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `\Aglobal: server-1 leads, 0 more can fail safely`, `server-2.global is running at its address$`)
+	})
+}
