@@ -14,8 +14,8 @@ type Cluster struct {
 	Report  *Report   // the responses of each server, including servers that have left and still respond
 
 	// Problems has an error for each given agent that belongs to no Region, because it does not respond
-	// or is in another gossip pool. That includes an agent whose cluster only has the same server names
-	// and gossip addresses as the one that Regions and Report describe. See [WithAddress].
+	// or is in another gossip pool. It also has one if Look notices that the guessed addresses lead to
+	// another cluster with the same server names, as [WithAddress] describes.
 	Problems []error
 
 	snapshot *snapshot
