@@ -75,7 +75,7 @@ func TestServersWithOneGossipAddress(t *testing.T) {
 }
 
 // TestSharedGossipAddressWithLeader has two servers that work in Raft, although they advertise the
-// same gossip address. Real servers then keep dropping one of them from the gossip pool.
+// same gossip address. Real servers then fail to see one of them alive at times.
 func TestSharedGossipAddressWithLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
