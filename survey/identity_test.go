@@ -2,6 +2,7 @@ package survey_test
 
 import (
 	"context"
+	"net/http"
 	"net/netip"
 	"strings"
 	"testing"
@@ -145,4 +146,129 @@ func TestWaitForRebuiltServer(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestClusterWithSameNamesAndDeadServer has a follower whose member list has two names in common with
+// the leader's. Neither list has the second server as alive, but its ID must count too.
+func TestClusterWithSameNamesAndDeadServer(t *testing.T) {
+	for _, status := range []nomad.MemberStatus{nomad.StatusFailed, nomad.StatusLeaving, nomad.StatusLeft} {
+		t.Run(string(status), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				cluster.Agent("server-3").Stop()
+				setStatus := func(members []nomad.Member) []nomad.Member {
+					for i, m := range members {
+						if m.Name == "server-3.global" {
+							members[i].Status = status
+						}
+					}
+					return members
+				}
+				listing(cluster.Agent("server-1"), setStatus)
+				listing(cluster.Agent("server-2"), func(members []nomad.Member) []nomad.Member {
+					members = only("server-2.global", "server-3.global")(members)
+					return withOtherIDs(setStatus(members))
+				})
+				seen := lookAt(t, cluster, "server-1 server-2")
+				require.Len(t, seen.Problems, 1)
+				assert.EqualError(t, seen.Problems[0], cluster.URL("server-2")+otherCluster)
+			})
+		})
+	}
+}
+
+// withOtherIDs gives each member a different server ID, as a cluster with the same names has.
+func withOtherIDs(members []nomad.Member) []nomad.Member {
+	for _, m := range members {
+		m.Tags["id"] = "twin-of-" + m.ID()
+	}
+	return members
+}
+
+// TestClientAgentOfClusterWithSameNames asks a client agent whose servers have the same names and
+// gossip addresses as those at the guessed addresses, but other IDs.
+func TestClientAgentOfClusterWithSameNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		require.Empty(t, lookAt(t, cluster, "client-1").Problems)
+
+		listing(cluster.Agent("client-1"), withOtherIDs)
+		seen := lookAt(t, cluster, "client-1")
+		require.Len(t, seen.Problems, 1)
+		assert.EqualError(t, seen.Problems[0], cluster.URL("client-1")+otherCluster)
+	})
+}
+
+// TestLoadBalancerAfterHostNames has three servers that are given by host name, and then a load
+// balancer. It takes the members from a healthy server, and the leader from a server that is cut off.
+func TestLoadBalancerAfterHostNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Partition("server-3")
+		network := newHosts(cluster, 4646)
+		for _, agent := range cluster.Agents() {
+			network.routes[agent.Name()] = func(*http.Request) *nomadtest.Agent { return agent }
+		}
+		network.routes["lb"] = func(r *http.Request) *nomadtest.Agent {
+			if r.URL.Path == "/v1/status/leader" {
+				return cluster.Agent("server-3")
+			}
+			return cluster.Agent("server-2")
+		}
+		var clients []*nomad.Client
+		for _, host := range []string{"server-1", "server-2", "server-3", "lb"} {
+			clients = append(clients, network.client(t, nomad.WithAddress("http://"+host)))
+		}
+
+		seen, err := survey.Look(t.Context(), clients)
+		require.NoError(t, err)
+		servers := seen.Regions[0].Servers
+		require.Len(t, servers, 3)
+		require.Contains(t, servers[2].Problem, "cannot reach the leader")
+		assert.Equal(t, "http://server-2", servers[1].Address)
+		assert.Empty(t, servers[1].Problem)
+	})
+}
+
+// TestSharedGossipAddressWithUnknownLeader has two servers that work in Raft although they advertise
+// the same gossip address. They do not say who leads, which does not mean that they know no leader.
+func TestSharedGossipAddressWithUnknownLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		for _, agent := range cluster.Agents() {
+			listing(agent, func(members []nomad.Member) []nomad.Member {
+				for i, m := range members {
+					if m.Name != "server-1.global" {
+						members[i].Addr = netip.MustParseAddr("127.0.0.2")
+						members[i].Port = 4648
+					}
+				}
+				return members
+			})
+		}
+		fault := cluster.Agent("server-3").Inject(nomadtest.Status(403, "Forbidden"), nomadtest.On("/v1/status/leader"))
+
+		seen := lookAt(t, cluster, "server-1 server-2 server-3")
+		require.Positive(t, fault.Hits())
+		assert.ErrorContains(t, seen.MayStop(), "server-3.global has been replaced: server-2.global is running at its address")
+	})
+}
+
+// TestServerWithSameNameAtOtherGossipAddress gives Look a server that has not joined and knows no
+// leader. It has the name of a healthy server of the cluster, but another gossip address.
+func TestServerWithSameNameAtOtherGossipAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		namesake := nomadtest.New(t).AddServer("server-3", nomadtest.Unjoined())
+		_, err := namesake.Client().Status.Leader(t.Context())
+		require.ErrorIs(t, err, nomad.ErrNoLeader)
+
+		seen, err := survey.Look(t.Context(), []*nomad.Client{cluster.Client("server-1"), namesake.Client()}, urls(cluster))
+		require.NoError(t, err)
+		server := seen.Regions[0].Servers[2]
+		assert.Equal(t, cluster.URL("server-3"), server.Address)
+		assert.NoError(t, server.NotChecked)
+		require.Len(t, seen.Problems, 1)
+		assert.ErrorContains(t, seen.Problems[0], namesake.URL()+": it responds as server-3.global, which is not in the same gossip pool")
+	})
 }
