@@ -25,8 +25,13 @@ func (a Answer) String() string { return cmp.Or(string(a), "unknown") }
 
 // Region is the state of a region, according to its leader, its servers and the gossip pool.
 type Region struct {
-	Name             string
-	HasLeader        Answer         // No only if so many servers are down or without a leader that the rest cannot form a quorum
+	Name string
+
+	// HasLeader is No only if so many servers seem to be down or know no leader that the rest cannot
+	// form a quorum. That can happen on the smaller side of a partition while the other side has a
+	// leader, so check the other servers before an outage recovery.
+	HasLeader Answer
+
 	Leader           string         // the name of the server that leads, such as server-1.global; empty if none responds as the leader
 	FailureTolerance *int           // how many more servers can fail without an outage; nil if that is unknown
 	Servers          []RegionServer // all servers in the pool, including those that have left, in the order of nomad.CompareMembers
