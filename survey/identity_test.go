@@ -231,7 +231,8 @@ func TestLoadBalancerAfterHostNames(t *testing.T) {
 }
 
 // TestSharedGossipAddressWithUnknownLeader has two servers that work in Raft although they advertise
-// the same gossip address. They do not say who leads, which does not mean that they know no leader.
+// the same gossip address. One of them does not say who leads, which does not mean that it knows no
+// leader.
 func TestSharedGossipAddressWithUnknownLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
