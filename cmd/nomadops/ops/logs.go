@@ -126,6 +126,7 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 		}
 	}
 	logOut := newLogPrinter(opts, out, names, cancel)
+	context.AfterFunc(ctx, func() { logOut.canceled.Store(true) })
 	var sources []*logSource
 	for _, r := range routes {
 		r.warmUp = logWarmUp
