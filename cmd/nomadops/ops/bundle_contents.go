@@ -171,7 +171,7 @@ func liveLogPart(r route, level nomad.LogLevel, duration time.Duration) *part {
 // no longer has the oldest of them, the file gets a note but still counts as complete.
 func storedLogPart(r route, since time.Time) *part {
 	fetch := func(ctx context.Context, p *part) error {
-		agentSince := r.toAgentClock(ctx, since)
+		agentSince, _ := r.toAgentClock(ctx, since) // After an error, the local time has to do.
 		// The clock was read from whichever agent received the request. If the route is forwarded, that
 		// is another agent, so the offset is only reported for an agent that has responded itself.
 		if note := clockNote(agentSince.Sub(since)); note != "" && r.self != nil {

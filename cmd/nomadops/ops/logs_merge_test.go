@@ -214,6 +214,46 @@ func TestFrozenServerDelaysNoEntry(t *testing.T) {
 	})
 }
 
+// TestHungAgentCostsOneTimeout has an -agent at which the requests for the clock and the log both hang.
+func TestHungAgentCostsOneTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, nodes := clusterWithOldLogs(t, 1)
+		logInTurns(3, server)
+		nodes[0].Inject(nomadtest.Stall())
+		started := time.Now()
+		got := run(t, server, "logs", "-since", "5m", "-n", "1", "-agent", server.URL(), "-agent", nodes[0].URL())
+		require.Contains(t, got.log, "waiting for the stored log of "+nodes[0].URL())
+		assert.Equal(t, "2", entryNumbers(got.out))
+		assert.Less(t, time.Since(started), 35*time.Second)
+	})
+}
+
+// TestSlowAgentWithAWrongClock has an -agent that is slow at first, and whose clock is a minute ahead.
+// Its entry must not be taken for the latest one.
+func TestSlowAgentWithAWrongClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, nodes := clusterWithOldLogs(t, 1)
+		node := nodes[0]
+		const layout = "2006-01-02T15:04:05.000Z"
+		clock := func() time.Time { return time.Now().Add(time.Minute).UTC() }
+		file := clock().Add(-time.Hour).Format(layout) + " [INFO]  agent: started\n" + clock().Format(layout) + " [INFO]  agent: entry 0\n"
+		node.Inject(nomadtest.Status(200, `{"Data":"`+base64.StdEncoding.EncodeToString([]byte(file))+`"}`), nomadtest.On("monitor/export"))
+		node.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			w.Header().Set("Date", clock().Format(http.TimeFormat))
+			next(w, r)
+		}, nomadtest.On("/v1/regions"))
+		stall := node.Inject(nomadtest.Stall(), nomadtest.On("self"), nomadtest.Times(1))
+		time.Sleep(20 * time.Second)
+		server.Log("info", "agent", "entry 1")
+
+		got := run(t, server, "logs", "-since", "5m", "-n", "1", "-agent", server.URL(), "-agent", node.URL())
+		require.Equal(t, 1, stall.Hits())
+		assert.Zero(t, got.code, got.log)
+		assert.Equal(t, "1", entryNumbers(got.out))
+		assert.Contains(t, got.log, "its clock is 1m0s ahead")
+	})
+}
+
 // TestLatestEntriesOfASlowServer has a server that responds only after its route has been chosen.
 func TestLatestEntriesOfASlowServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
