@@ -315,6 +315,40 @@ func TestHeldEntriesAreNotLost(t *testing.T) {
 	})
 }
 
+// TestHeldEntriesArePrintedOnce has an agent that misses the merge, and has fewer entries than -n
+// allows. They must not be printed again when the command is interrupted.
+func TestHeldEntriesArePrintedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := clusterWithOldLogs(t, 1)
+		node := nodes[0]
+		want := logInTurns(3, node)
+		node.Stop()
+		got := follow(t, node.Start, "nomadops", "logs", "-agent", node.URL(), "-since", "5m", "-grep", "entry", "-n", "10")
+		require.Contains(t, got.log, ": outage: ")
+		assert.Zero(t, got.code, got.log)
+		assert.Equal(t, want, entryNumbers(got.out))
+	})
+}
+
+// TestLateAgentWaitsForTheMerge has a server that misses the merge, but sends its stored log while the
+// merge still waits for another server. Its older entries get only what the merge leaves of -n.
+func TestLateAgentWaitsForTheMerge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.LogFile())
+		late := cluster.Agent("server-3")
+		merged := cluster.Agent("server-2")
+		logInTurns(3, late)
+		merged.Log("info", "agent", "entry 3")
+		stall := late.Inject(nomadtest.Stall(), nomadtest.For(3*time.Second))
+		merged.Inject(nomadtest.Delay(20*time.Second), nomadtest.On("monitor/export"))
+		got := runAs(t, "nomadops", "logs", "-since", "5m", "-grep", "entry", "-n", "2", "-address", addresses(cluster))
+		require.NotZero(t, stall.Hits())
+		require.Contains(t, got.log, "waiting for the stored log of server-2")
+		assert.Zero(t, got.code, got.log)
+		assert.Equal(t, "3 2", entryNumbers(got.out))
+	})
+}
+
 // TestLatestEntriesOfTwoLateAgents has two agents compete for what is left of -n. If they took turns,
 // neither would get to its last entry. Simulated time stands still while a goroutine waits for a
 // mutex, so this test uses real time.

@@ -70,3 +70,21 @@ func TestSlowProfileWithoutANodesAddress(t *testing.T) {
 		assert.FileExists(t, "client-1-heap.pprof")
 	})
 }
+
+// TestProfileOfHungNode has a node that responds neither at its address nor through the server. The
+// error must name the node, and must not take the whole timeout.
+func TestProfileOfHungNode(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.Debug())
+		server := cluster.Agent("server-1")
+		node := cluster.Agent("client-1")
+		blockHTTP(node)
+		server.Inject(onNode(node, nomadtest.Stall()))
+		started := time.Now()
+		got := run(t, server, "profile", "-type", "heap", "-node-id", "client-1")
+		assert.Equal(t, 2, got.code)
+		assert.Contains(t, got.log, "client-1: does not respond at "+node.URL()+", nor within 2s through "+server.URL())
+		assert.Less(t, time.Since(started), 5*time.Second)
+	})
+}
