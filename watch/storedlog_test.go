@@ -163,6 +163,27 @@ func TestJournalPeriods(t *testing.T) {
 	}
 }
 
+// TestSlowJournalArchive has a journalctl that takes 35 s to open its older files. Two such requests
+// must not add up to the minute after which an agent counts as silent.
+func TestSlowJournalArchive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Until(at(0)))
+		journal := slowJournal{ages: []time.Duration{30 * day, 2 * time.Minute, time.Minute}}
+		cluster := nomadtest.New(t)
+		cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if period, _ := time.ParseDuration(r.FormValue("logs_since")); period > day {
+				response{w, r}.beat(35 * time.Second)
+			}
+			journal.serve(w, r, next)
+		}, nomadtest.On("monitor/export"))
+		entries, synced, err := readJournal(t.Context(), cluster, nomad.Target{})
+		require.NoError(t, err)
+		assert.NoError(t, synced.Err)
+		assert.Len(t, entries, 2)
+		assert.Greater(t, time.Since(at(0)), time.Minute)
+	})
+}
+
 func TestWaitForJournalEndsAfterAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		journal := slowJournal{ages: []time.Duration{5 * time.Hour}, tail: time.Hour}
