@@ -86,12 +86,14 @@ func TestBundleHidesSplitLines(t *testing.T) {
 	text := journalOf(textEntry + "SHOWN final config: " + secret)
 	json := journalOf(jsonEntry + `"final config: ` + secret + `"}`)
 	assertBundledJournals(t, map[string]string{
-		"text":             text,
-		"JSON":             json,
-		"a script":         journalOf(textEntry+"SHOWN:", "  args=", "  | "+secret, "  | HIDDEN"),
-		"a field in JSON":  journalOf(jsonEntry + `"launching","args":["-c","` + secret + `"]}`),
-		"interrupted text": afterFirstLine(text, syslogCopy(" client: Task event")),
-		"interrupted JSON": afterFirstLine(json, syslogCopy(jsonEntry+`"SHOWN"}`)),
+		"text":                   text,
+		"JSON":                   json,
+		"a script":               journalOf(textEntry+"SHOWN:", "  args=", "  | "+secret, "  | HIDDEN"),
+		"a field in JSON":        journalOf(jsonEntry + `"launching","args":["-c","` + secret + `"]}`),
+		"a bracket in arguments": journalOf(textEntry + `SHOWN: args=["-c", "[ -f a ] && ` + secret + `"]`),
+		"a quote in a command":   journalOf(textEntry + `SHOWN: command="cd \"a\" && ` + secret + `"`),
+		"interrupted text":       afterFirstLine(text, syslogCopy(" client: Task event")),
+		"interrupted JSON":       afterFirstLine(json, syslogCopy(jsonEntry+`"SHOWN"}`)),
 	})
 }
 
@@ -100,10 +102,13 @@ func TestBundleShowsWhatFollowsLongLines(t *testing.T) {
 	text := journalOf(textEntry + "final config: " + secret)
 	json := journalOf(jsonEntry + `"final config: ` + secret + `"}`)
 	cutJSON := json[:strings.Index(json, "\n")+1]
-	plain := journalOf("==> SHOWN")
+	plain := journalOf("SHOWN")
 	assertBundledJournals(t, map[string]string{
 		"an entry":               text + journalOf(textEntry+"SHOWN") + plain,
 		"an error":               journalOf(textEntry+"failed:", "  args=", "  | "+secret, "  error=", "  | SHOWN"),
+		"an error on one line":   journalOf(textEntry+"failed:", "  args=", "  | "+secret, "   error=SHOWN"),
+		"no memory":              text + journalOf("runtime: out of memory: SHOWN") + plain,
+		"a notice":               text + journalOf("==> SHOWN") + plain,
 		"a panic":                text + journalOf("panic: SHOWN", "goroutine 1 [running]: SHOWN"),
 		"a fatal error":          text + journalOf("fatal error: SHOWN") + plain,
 		"a signal":               text + journalOf("SIGSEGV: SHOWN") + plain,

@@ -19,8 +19,10 @@ var (
 	// match that line in syslog's copy of an entry, which journalctl indents further.
 	multilineField = regexp.MustCompile(`^(?:[^\]]*\]: )?  [\w.-]+=$`)
 
-	// crashOrSystemd matches a line of a journal that begins a crash, or that systemd has written.
-	crashOrSystemd = regexp.MustCompile(`^[^\]]*(?: systemd\[1\]: |\]: (?:panic|fatal error|SIG[A-Z]+): )`)
+	// notAPiece matches lines of a journal that have no level, but do not continue a split line: a
+	// line of systemd, the beginning of a crash, a notice such as "==> Caught signal", and the error
+	// field after a multi-line value.
+	notAPiece = regexp.MustCompile(`^[^\]]*(?: systemd\[1\]: |\]: (?:(?:panic|fatal error|runtime|SIG[A-Z]+): |==> |   error=))`)
 )
 
 // multilineState records whether a log is in the middle of a secret that spans several lines: the
@@ -36,6 +38,10 @@ func (r redactor) entry(e nomad.LogEntry, state *multilineState) nomad.LogEntry 
 	hasSecret := redacted.Message != e.Message
 	if hide := state.split.advance(e, hasSecret); hide {
 		redacted.Message = show.Mark
+	} else if isFullPiece(e.Message) && taskField.MatchString(e.Message) {
+		// A command line can end in a later piece, so a quote or a bracket in this one is not its end.
+		beforeSecret, _, _ := strings.Cut(redacted.Message, show.Mark)
+		redacted.Message = beforeSecret + show.Mark
 	}
 	return redacted
 }
@@ -60,8 +66,8 @@ func (r redactor) unsplitEntry(e nomad.LogEntry, state *multilineState) nomad.Lo
 	if beginsSecretField || beginsCommand || scriptArguments.MatchString(line) {
 		state.inField = true
 	} else if multilineField.MatchString(line) {
-		// Only the next such field or the next entry ends a value. With enable_syslog, a journal has a
-		// second copy of each entry, without a level, which can land in the middle of the value.
+		// Only the next multi-line field or the next entry ends a value. With enable_syslog, a journal
+		// has a second copy of each entry, without a level, which can land in the middle of the value.
 		state.inField = false
 	}
 	if strings.Contains(line, "PRIVATE KEY-----") {
@@ -102,7 +108,7 @@ func (s *splitState) advance(e nomad.LogEntry, hasSecret bool) (hide bool) {
 		// inJSON stays set, because syslog's copies of other entries can come between the pieces, and
 		// in JSON format they have a level.
 		s.inText = false
-	case crashOrSystemd.MatchString(e.Message):
+	case notAPiece.MatchString(e.Message):
 		*s = splitState{}
 	case s.inJSON || beginsJSON:
 		// The first piece is hidden too, because a value that is cut off is not recognized.
