@@ -85,6 +85,9 @@ const retryPause = time.Second
 // outages too. Log retries every second, and reports OutageOver once the log is open again. No entry is repeated, but entries written
 // during the outage are missing; use LogSince to get them. If your loop is too slow, the agent drops entries and says so in the log.
 //
+// An open log outlives its token. If the token has expired by the time the log must be reopened, the
+// outage goes on without a second event that says why. A renewed token file ends that outage.
+//
 // It requires the ACL capability agent:read.
 func Log(ctx context.Context, agent LogAgent, opts nomad.MonitorOptions) iter.Seq2[LogEvent, error] {
 	return followLog(ctx, agent, opts, func(_ context.Context, log *nomad.LogStream, emit func(LogEvent) bool) error {
