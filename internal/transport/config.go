@@ -57,6 +57,9 @@ type Config struct {
 	PublicError func(*StatusError) error
 }
 
+// HasAlternatives reports whether there are several addresses, or whether discovery may find more.
+func (c *Config) HasAlternatives() bool { return len(c.Addresses) > 1 || c.Discovery != nil }
+
 // Address returns the first configured address in a form that is suitable for messages.
 func (c *Config) Address() string {
 	if c.Socket != "" {

@@ -95,7 +95,7 @@ type monitor struct {
 
 func newMonitor(config *Config, conns *connections) *monitor {
 	mon := &monitor{
-		conns: conns, hasAlternatives: len(config.Addresses) > 1 || config.Discovery != nil, config: config,
+		conns: conns, hasAlternatives: config.HasAlternatives(), config: config,
 		region: newRegion(config, conns.config.TLSName), leaders: map[string]*leaderState{}, attempts: map[*attempt]struct{}{},
 	}
 	mon.inUse.Store(mon.region.given[0])

@@ -158,3 +158,69 @@ func TestEmptyBudgetGetsPastClientAgent(t *testing.T) {
 		assert.NoError(t, client.Agent.ForceLeave(t.Context(), "gone.global"))
 	})
 }
+
+// TestHealthOfServerGoesPastClientAgent asks whether the region has a leader, as a controller does
+// before it acts, with a client agent as the first address.
+func TestHealthOfServerGoesPastClientAgent(t *testing.T) {
+	for name, setup := range map[string][]nomad.Option{
+		"one client agent":  {withHosts(4, 1, 2, 3)},
+		"two client agents": {withHosts(4, 5, 1, 2, 3)},
+		"discovery":         {withHosts(4), nomad.WithDiscovery(0)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx := t.Context()
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(2))
+				client := testkit.NewClient(t, append(setup, nomad.WithTransport(hostsOf(cluster).wrap))...)
+				health, err := client.Agent.Health(ctx, nomad.RoleServer)
+				require.NoError(t, err)
+				assert.True(t, health.Server.OK)
+
+				health, err = client.Agent.Health(ctx)
+				require.NoError(t, err)
+				assert.Nil(t, health.Server, "other calls stay at the client agent")
+				assert.Equal(t, client.Address(), client.CurrentAddress())
+				assert.NoError(t, errorOf(client.Agent.Health(ctx, nomad.RoleClient)))
+				assert.ErrorIs(t, errorOf(client.Agent.Health(ctx, nomad.RoleServer, nomad.RoleClient)), nomad.ErrServerOnly)
+
+				cluster.Agent("server-1").Stop()
+				time.Sleep(time.Minute)
+				assert.NoError(t, errorOf(client.Agent.Health(ctx, nomad.RoleServer)), "with a dead server")
+
+				cluster.Agent("server-2").Stop()
+				time.Sleep(time.Minute)
+				health, err = client.Agent.Health(ctx, nomad.RoleServer)
+				require.ErrorIs(t, err, nomad.ErrNoLeader)
+				assert.False(t, health.OK())
+
+				cluster.Agent("server-3").Stop()
+				time.Sleep(time.Minute)
+				assert.ErrorIs(t, errorOf(client.Agent.Health(ctx, nomad.RoleServer)), nomad.ErrUnavailable)
+			})
+		})
+	}
+}
+
+// TestHealthOfMissingRole has the cases in which Health does not look for an agent with the role.
+func TestHealthOfMissingRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(2))
+		newAgent := func(hosts ...int) *nomad.Agent {
+			return testkit.NewClient(t, withHosts(hosts...), nomad.WithTransport(hostsOf(cluster).wrap)).Agent
+		}
+		_, err := newAgent(4).Health(t.Context(), nomad.RoleServer)
+		require.ErrorIs(t, err, nomad.ErrServerOnly)
+		assert.Regexp(t, "server: server not enabled$", err.Error())
+
+		_, err = newAgent(4, 5).Health(t.Context(), nomad.RoleServer)
+		assert.ErrorIs(t, err, nomad.ErrServerOnly)
+		assert.NotErrorIs(t, err, nomad.ErrUnavailable)
+
+		_, err = newAgent(1, 4).Health(t.Context(), nomad.RoleClient)
+		assert.ErrorIs(t, err, nomad.ErrClientOnly)
+
+		_, err = newAgent(4, 1).Health(t.Context(), nomad.RoleServer, nomad.RoleClient)
+		assert.ErrorContains(t, err, "192.0.2.4:4646")
+		assert.ErrorIs(t, err, nomad.ErrServerOnly)
+	})
+}
