@@ -321,3 +321,16 @@ func TestMayStopWithSlowAgent(t *testing.T) {
 		})
 	}
 }
+
+func TestStringOfServerWithUnknownHealth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		assert.Equal(t, "server-1.global: healthy", lookAt(t, cluster, "server-1").Regions[0].Servers[0].String())
+
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Stop()
+		survivor := lookAt(t, cluster, "server-1").Regions[0].Servers[0]
+		require.False(t, survivor.Healthy)
+		assert.Equal(t, "server-1.global: health unknown", survivor.String())
+	})
+}
