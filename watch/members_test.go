@@ -263,6 +263,34 @@ func TestStillFailedBesideOthers(t *testing.T) {
 	})
 }
 
+// TestFailedComesBeforeStillFailed lets a second server fail while the body of the loop takes longer
+// than FailedFor.
+func TestFailedComesBeforeStillFailed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		time.AfterFunc(time.Minute, cluster.Agent("server-2").Stop)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var kinds []watch.Kind
+		for event, err := range watch.Members(ctx, cluster.Client("server-1").Agent, watch.Options{FailedFor: time.Minute}) {
+			require.NoError(t, err)
+			if event.Kind == watch.Failed && event.Name() == "server-2.global" {
+				cluster.Agent("server-3").Stop()
+				time.Sleep(5 * time.Minute)
+			}
+			if event.Name() != "server-3.global" {
+				continue
+			}
+			kinds = append(kinds, event.Kind)
+			if event.Kind == watch.StillFailed {
+				assert.InDelta(t, 5, event.Time.Sub(event.Since).Minutes(), 0.5, "the time in the body counts")
+				break
+			}
+		}
+		assert.Equal(t, []watch.Kind{watch.Joined, watch.Failed, watch.StillFailed}, kinds)
+	})
+}
+
 // TestTooManyFailed checks what a program needs to know before it acts.
 func TestTooManyFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
