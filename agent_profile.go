@@ -57,7 +57,8 @@ var profileEndpoint = &endpoint{name: "Profile", method: http.MethodGet, path: "
 // Profile takes a profile of an agent, such as its CPU time or memory. The caller must close the
 // result.
 //
-// It returns once the profile has been recorded. The profile's duration is added to the timeout.
+// It returns once the profile has been recorded. The profile's duration is added to the timeout,
+// which also covers reading the result.
 //
 // The call goes to the agent in use, and fails over only if that agent has not received it. Set a
 // [Target] to profile one particular agent.

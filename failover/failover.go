@@ -45,6 +45,10 @@ import (
 // WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
 // returns are not retried, and use only the credentials and TLS settings of config. A token from an
 // option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
+// alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
+// is the first address.
+//
+// A probe can continue, and be logged, for 4 s after [api.Client.Close].
 //
 // Calls have no timeout, so give them a context. As an exception, the renewal of a lock times out
 // after the lock's TTL. Event streams and followed logs end when the client switches to another

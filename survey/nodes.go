@@ -46,7 +46,8 @@ const maxLookups = 8
 // It fails without nodes if the servers do not list them, for example with ErrNoLeader: it does not wait for an election. If the context
 // ends later, it returns the context's error together with all nodes, and the health of the remaining ones is unknown.
 //
-// It requires the ACL capability node:read.
+// It requires the ACL capability node:read. With nomad.WithRegion, the token must also be valid in
+// the agent's own region.
 //
 // Endpoints: GET /v1/nodes, GET /v1/node/:id and, on each node, GET /v1/agent/health
 func Nodes(ctx context.Context, client *nomad.Client, opts ...Option) ([]Node, error) {

@@ -68,9 +68,10 @@ func (e HealthEvent) MarshalJSON() ([]byte, error) {
 // unhealthy. Such a server takes 5 s to respond, so the event can take up to 16 s to arrive.
 //
 // If no roles are given, Health checks all of the agent's roles. A client agent is healthy as long
-// as it knows the address of a server, even if all servers are dead. To watch the quorum, ask a
-// server and pass nomad.RoleServer. If the agent lacks a requested role, Health reports an Outage
-// with ErrServerOnly or ErrClientOnly. A change in the agent's message alone is not reported.
+// as it knows the address of a server, even if all servers are dead. To watch the quorum, pass
+// nomad.RoleServer, and give the Client a server's address or discovery. If the agent lacks a
+// requested role and the call does not go on to a server (see nomad.Agent.Health), Health reports an
+// Outage with ErrServerOnly or ErrClientOnly. A change in the agent's message alone is not reported.
 //
 // It requires no ACL token.
 func Health(
@@ -116,6 +117,9 @@ func sameHealth(a, b *nomad.RoleHealth) bool { return a == b || a != nil && b !=
 
 // UntilHealthy waits until an agent is healthy in the given roles, or in all of its roles if none
 // are given. A server is healthy when its region has a leader, and a client when it knows a server.
+//
+// If the Client has several addresses or discovery, any of its agents can end the wait. To wait for
+// one agent, use a copy of the Client with only its address (see nomad.Client.With).
 //
 // It waits while the agent is unhealthy or the error is ErrUnavailable. Any other error is returned
 // at once, such as a refused certificate. When the context ends, the returned error wraps both the

@@ -86,7 +86,8 @@ const retryPause = time.Second
 // during the outage are missing; use LogSince to get them. If your loop is too slow, the agent drops entries and says so in the log.
 //
 // An open log outlives its token. If the token has expired by the time the log must be reopened, the
-// outage goes on without a second event that says why. A renewed token file ends that outage.
+// outage goes on without a second event that says why (see Outages in the package's documentation).
+// A renewed token file ends that outage.
 //
 // It requires the ACL capability agent:read.
 func Log(ctx context.Context, agent LogAgent, opts nomad.MonitorOptions) iter.Seq2[LogEvent, error] {
