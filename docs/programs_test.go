@@ -34,6 +34,25 @@ func programs(snippets []snippet) []snippet {
 	return slices.DeleteFunc(snippets, func(s snippet) bool { return !s.isProgram() })
 }
 
+// replace returns the snippet with other code in the one place where it has old.
+func (s snippet) replace(t *testing.T, old, code string) snippet {
+	t.Helper()
+	require.Equal(t, 1, strings.Count(s.Code, old), "%v: %s", s, old)
+	s.Code = strings.Replace(s.Code, old, code, 1)
+	return s
+}
+
+// addressFromTag is an option of package survey that stands in for its guess of a server's address.
+// The guess works for real servers, which share a port, but each simulated agent has its own.
+const addressFromTag = `survey.WithAddress(func(m nomad.Member) string { return m.Tags["url"] })`
+
+// tagAddresses gives each server the tag that addressFromTag reads.
+func tagAddresses(cluster *nomadtest.Cluster) {
+	for _, agent := range cluster.Agents() {
+		agent.SetTag("url", agent.URL())
+	}
+}
+
 // buildProgram builds a complete program exactly as the manual shows it.
 func buildProgram(t *testing.T, s snippet) program {
 	t.Helper()
