@@ -77,7 +77,11 @@ func run(ctx context.Context, opts options, out io.Writer) error {
 	fmt.Fprintln(out, "agent: Nomad", self.Config.Version, "in region", self.Config.Region)
 
 	servers, err := client.Agent.Servers(ctx)
-	if err != nil && !errors.Is(err, nomad.ErrClientOnly) { // Only a client agent has this list.
+	switch {
+	case errors.Is(err, nomad.ErrClientOnly): // Only a client agent has this list.
+	case errors.Is(err, nomad.ErrUnavailable): // Servers does not fail over, but the calls below do.
+		fmt.Fprintln(out, "cannot list the known servers:", err)
+	case err != nil:
 		return err
 	}
 	for _, address := range servers {

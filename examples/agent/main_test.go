@@ -15,12 +15,17 @@ import (
 
 // runAt runs the program with the agent's address as the only variable of Nomad.
 func runAt(t *testing.T, agent *nomadtest.Agent, opts options) (string, error) {
+	return runWithAddresses(t, opts, agent.URL())
+}
+
+// runWithAddresses runs the program with NOMAD_ADDR as the only variable of Nomad.
+func runWithAddresses(t *testing.T, opts options, addresses ...string) (string, error) {
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "NOMAD_") {
 			t.Setenv(name, "")
 		}
 	}
-	t.Setenv("NOMAD_ADDR", agent.URL())
+	t.Setenv("NOMAD_ADDR", strings.Join(addresses, ","))
 	var out strings.Builder
 	err := run(t.Context(), opts, &out)
 	return out.String(), err
@@ -88,6 +93,25 @@ func TestForceLeave(t *testing.T) {
 	output, err = runAt(t, agent, options{})
 	require.NoError(t, err)
 	assert.Contains(t, output, "member: server-3.global left\n")
+}
+
+func TestForceLeaveOfFirstAddress(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	cluster.Agent("server-1").Stop()
+
+	output, err := runWithAddresses(t, options{forceLeave: "server-1.global"},
+		cluster.URL("server-1"), cluster.URL("server-2"), cluster.URL("server-3"))
+	require.NoError(t, err)
+	assert.Contains(t, output, "cannot list the known servers: nomad: GET "+cluster.URL("server-1"))
+	assert.Contains(t, output, "forced to leave: server-1.global\n")
+}
+
+func TestPermanentErrorOfServersEndsProgram(t *testing.T) {
+	agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1)).Agent("client-1")
+	agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("servers"))
+
+	_, err := runAt(t, agent, options{})
+	assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
 }
 
 func TestForceLeaveWithoutQuorum(t *testing.T) {
