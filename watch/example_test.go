@@ -144,6 +144,10 @@ func ExampleUntilHealthy() {
 
 // A program that changes something in the cluster does so only while the region has a leader. Without one, changes fail, and the
 // agent may be cut off from the other servers, so that its list of members is wrong.
+//
+// A client agent stays healthy without a quorum, so pass RoleServer, and give the Client a server's
+// address or discovery. Health is about the agent's own region, even with WithRegion. To ask whether
+// another region has a leader, call Status.Leader.
 func ExampleHealth_guard() {
 	cluster := nomadtest.NewCluster(nomadtest.Servers(3))
 	defer cluster.Close()
@@ -155,6 +159,9 @@ func ExampleHealth_guard() {
 	go func() {
 		for event, err := range watch.Health(ctx, client.Agent, soon, nomad.RoleServer) {
 			hasLeader.Store(err == nil && event.Kind == watch.Healthy) // false during an outage too
+			if event.Err != nil {
+				log.Print("no changes are made: ", event.Err)
+			}
 		}
 	}()
 
