@@ -55,6 +55,16 @@ func main() {
 	}
 }
 
+// instrument returns an option that records a span and metrics of each attempt of a request. It is
+// all that a program of your own needs, and any number of Clients can share it.
+func instrument(spans *trace.TracerProvider, meters *metric.MeterProvider) nomad.Option {
+	return nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+		return otelhttp.NewTransport(next, otelhttp.WithTracerProvider(spans), otelhttp.WithMeterProvider(meters),
+			otelhttp.WithFilter(func(r *http.Request) bool { return !nomad.IsProbe(r) }), // Probes have no parent span.
+			otelhttp.WithSpanNameFormatter(func(_ string, r *http.Request) string { return r.Method + " " + r.URL.Path }))
+	})
+}
+
 // run makes calls until the context ends, and returns the last error of one.
 func run(ctx context.Context, options ...nomad.Option) error {
 	spans := trace.NewTracerProvider(trace.WithSyncer(printer{})) // In production: WithBatcher and an exporter such as otlptracehttp.
@@ -62,14 +72,8 @@ func run(ctx context.Context, options ...nomad.Option) error {
 	if err != nil {
 		return err
 	}
-	// This is all that a program of your own needs: a span and metrics of each attempt of a request.
-	instrument := nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
-		return otelhttp.NewTransport(next, otelhttp.WithTracerProvider(spans),
-			otelhttp.WithMeterProvider(metric.NewMeterProvider(metric.WithReader(registry))),
-			otelhttp.WithFilter(func(r *http.Request) bool { return !nomad.IsProbe(r) }), // Probes have no parent span.
-			otelhttp.WithSpanNameFormatter(func(_ string, r *http.Request) string { return r.Method + " " + r.URL.Path }))
-	})
-	client, err := nomad.NewClient(append(options, instrument)...)
+	meters := metric.NewMeterProvider(metric.WithReader(registry)) // A reader serves only one provider.
+	client, err := nomad.NewClient(append(options, instrument(spans, meters))...)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
+	"go.opentelemetry.io/otel/sdk/trace"
+
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -42,5 +46,36 @@ func TestMetrics(t *testing.T) {
 	}
 	if !strings.Contains(page, `http_response_status_code="503"`) || strings.Contains(page, nomadtest.ManagementToken) {
 		t.Errorf("want both attempts that failed, and no token:\n%s", page)
+	}
+}
+
+// TestTwoClients gives the same option to two Clients, each of which makes one request.
+func TestTwoClients(t *testing.T) {
+	reader := metric.NewManualReader()
+	option := instrument(trace.NewTracerProvider(), metric.NewMeterProvider(metric.WithReader(reader)))
+	cluster := nomadtest.New(t, nomadtest.Servers(2))
+	for _, agent := range cluster.Agents() {
+		if _, err := agent.Client(option).Agent.Members(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	var collected metricdata.ResourceMetrics
+	if err := reader.Collect(t.Context(), &collected); err != nil {
+		t.Fatal(err)
+	}
+	var requests uint64
+	for _, scope := range collected.ScopeMetrics {
+		for _, m := range scope.Metrics {
+			if m.Name != "http.client.request.duration" {
+				continue
+			}
+			for _, point := range m.Data.(metricdata.Histogram[float64]).DataPoints {
+				requests += point.Count
+			}
+		}
+	}
+	if requests != 2 {
+		t.Errorf("the metrics count %d requests, want 2", requests)
 	}
 }
