@@ -1,5 +1,8 @@
 // Wait returns when the Nomad agent at NOMAD_ADDR is healthy. It is for scripts that have just started the agent, or that start a
 // program which needs it.
+//
+// If NOMAD_ADDR has several addresses, any of those agents can end the wait. To wait for one agent,
+// give only its address.
 package main
 
 import (
