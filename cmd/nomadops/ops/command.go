@@ -143,14 +143,13 @@ func newCommand(prog *program, sub subcommand) *cli.Command {
 		return sub.run(ctx, conn, out)
 	}
 
-	title, text := manualSection(sub.name)
-	return &cli.Command{
+	cmd := &cli.Command{
 		Name:          sub.name,
-		Usage:         title,
-		Description:   text,
 		ArgsUsage:     sub.argsUsage,
 		Flags:         append(own.flags, shared.flags...),
 		ShellComplete: complete,
 		Action:        action,
 	}
+	setHelp(cmd, prog.showsDetails)
+	return cmd
 }

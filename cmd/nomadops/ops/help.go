@@ -23,20 +23,53 @@ subcommands:
 {{range .Flags}}{{.}}{{end}}{{end}}`
 
 func init() {
-	_, exitCodes := manualSection("exit codes")
+	exitCodes := manualSection("exit codes").text
 	cli.RootCommandHelpTemplate = helpTemplate
 	cli.SubcommandHelpTemplate = helpTemplate
-	cli.CommandHelpTemplate = helpTemplate + "\nexit codes:\n" + exitCodes + "\n"
+	cli.CommandHelpTemplate = helpTemplate + "\nexit codes:\n" + exitCodes + "\n" +
+		"{{with .Metadata.details}}{{.}}{{end}}"
 	cli.FlagStringer = flagHelp
 }
 
-// manualSection returns the section of docs/nomadops.md that has the heading "## name: title". Its
-// text ends at the next heading of any level.
-func manualSection(name string) (title, text string) {
+// A section is the part of docs/nomadops.md that has the heading "## name: title".
+type section struct {
+	title string
+
+	// text ends at the next heading of any level.
+	text string
+
+	// details holds the subsections as plain text, each after an empty line. It leaves out sample
+	// output and the table of metrics, which are too wide for a terminal.
+	details string
+}
+
+// manualSection returns the section of the manual that has the given name.
+func manualSection(name string) section {
 	_, rest, _ := strings.Cut(docs.Nomadops, "\n## "+name+": ")
-	title, rest, _ = strings.Cut(rest, "\n")
-	text, _, _ = strings.Cut(rest, "\n##")
-	return title, strings.TrimSpace(text)
+	rest, _, _ = strings.Cut(rest, "\n## ")
+	parts := strings.Split(rest, "\n### ")
+	title, text, _ := strings.Cut(parts[0], "\n")
+	var details strings.Builder
+	for _, part := range parts[1:] {
+		heading, body, _ := strings.Cut(part, "\n")
+		if heading != "Output of "+name && heading != "Metrics" {
+			fmt.Fprintf(&details, "\n%s:\n\n%s\n", heading, strings.TrimSpace(body))
+		}
+	}
+	return section{title: title, text: strings.TrimSpace(text), details: details.String()}
+}
+
+// setHelp gives a subcommand its section of the manual as its help text. If the section has details,
+// the help either ends with them or says how to get them.
+func setHelp(cmd *cli.Command, withDetails bool) {
+	help := manualSection(cmd.Name)
+	if help.details != "" && !withDetails {
+		help.text += "\n\nFor more details, run nomadops help " + cmd.Name + "."
+		help.details = ""
+	}
+	cmd.Usage = help.title
+	cmd.Description = help.text
+	cmd.Metadata = map[string]any{"details": help.details}
 }
 
 // metricHelp returns the description of a metric from the table in docs/nomadops.md.
