@@ -194,12 +194,14 @@ func TestSeries(t *testing.T) {
 	assert.Equal(t, `x{a="\\\"",b="\\n\\xff",c=""}`, seriesName("x", []string{"a", `\"`, "b", "\n\xff", "c", ""}))
 }
 
-// TestAlerts has Prometheus's own tool test the alert rules, where it is installed: as in Debian's package prometheus.
+// TestAlerts has Prometheus's own tool test the alert rules and the dashboard's queries, where it is
+// installed: as in Debian's package prometheus.
 func TestAlerts(t *testing.T) {
 	if _, err := exec.LookPath("promtool"); err != nil || testing.Short() {
 		t.Skip("promtool is not installed, or the test is to be short")
 	}
-	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", "../alerts_test.yml", "../alerts_slow_test.yml").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules",
+		"../alerts_test.yml", "../alerts_slow_test.yml", "../dashboard_test.yml").CombinedOutput()
 	assert.NoError(t, err, string(out))
 }
 
