@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"net/url"
 	"slices"
@@ -58,7 +59,7 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 	timer.Wait()
 
 	if !slices.ContainsFunc(given, func(obs observation) bool { return obs.view != nil }) {
-		return nil, given[0].err
+		return nil, firstErrorWithRefusal(given)
 	}
 	raftAddresses := raftAddressesOf(snapshot{given: given}.pool())
 	for i, obs := range given {
@@ -68,6 +69,18 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 		}
 	}
 	return given, nil
+}
+
+// firstErrorWithRefusal returns the error of the first of several agents that have all failed. If
+// another agent has refused the request, the message says so too, because the first one may merely
+// be down. The result matches only the first error, which decides whether a caller keeps waiting.
+func firstErrorWithRefusal(given []observation) error {
+	first := given[0].err
+	i := slices.IndexFunc(given, func(obs observation) bool { return errors.Is(obs.err, nomad.ErrPermissionDenied) })
+	if i <= 0 {
+		return first
+	}
+	return fmt.Errorf("%w; %s: %s", first, given[i].address, shortReason(given[i].err))
 }
 
 // probeGivenInAnyRegion asks a given agent whose region is not known yet. Nomad's certificates are
