@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -32,7 +34,7 @@ type commonOptions struct {
 
 // commonFlags gives a subcommand access to the common flags that its own rules refer to.
 type commonFlags struct {
-	timeout, json, demo, region, port, https cli.Flag
+	timeout, json, demo, token, region, port, https cli.Flag
 }
 
 func (opts *commonOptions) bindCommonFlags(f *flagSet, defaultTimeout time.Duration) commonFlags {
@@ -55,7 +57,7 @@ func (opts *commonOptions) bindCommonFlags(f *flagSet, defaultTimeout time.Durat
 	})
 	common.https = f.bool(&opts.https, "https", "with -port, connect to the servers with https")
 	skip := f.bool(&skipVerify, "tls-skip-verify", "accept any certificate (default NOMAD_SKIP_VERIFY)")
-	f.add(newHeaderFlag(&opts.headers))
+	header := f.add(newHeaderFlag(&opts.headers))
 
 	variable := func(name, variable, usage string) cli.Flag {
 		return f.function(name, "", usage+" (default "+variable+")", func(value string) error {
@@ -63,13 +65,16 @@ func (opts *commonOptions) bindCommonFlags(f *flagSet, defaultTimeout time.Durat
 			return nil
 		})
 	}
-	variable("token", "NOMAD_TOKEN", "ACL `token`; other users can see a command line")
+	common.token = variable("token", "NOMAD_TOKEN", "ACL `token`; other users can see a command line")
 	common.region = variable("region", "NOMAD_REGION", "use only this `region`")
-	variable("ca-cert", "NOMAD_CACERT", "`file` with the certificate authorities to trust")
-	variable("ca-path", "NOMAD_CAPATH", "`folder` with the certificate authorities to trust")
-	variable("client-cert", "NOMAD_CLIENT_CERT", "`file` with the client certificate")
-	variable("client-key", "NOMAD_CLIENT_KEY", "`file` with the key of the client certificate")
-	variable("tls-server-name", "NOMAD_TLS_SERVER_NAME", "`name` in the agent's certificate")
+	tlsFlags := []cli.Flag{
+		variable("ca-cert", "NOMAD_CACERT", "`file` with the certificate authorities to trust"),
+		variable("ca-path", "NOMAD_CAPATH", "`folder` with the certificate authorities to trust"),
+		variable("client-cert", "NOMAD_CLIENT_CERT", "`file` with the client certificate"),
+		variable("client-key", "NOMAD_CLIENT_KEY", "`file` with the key of the client certificate"),
+		variable("tls-server-name", "NOMAD_TLS_SERVER_NAME", "`name` in the agent's certificate"),
+		skip,
+	}
 
 	f.exclusive(common.demo, address)
 	f.exclusive(common.demo, common.port)
@@ -84,6 +89,14 @@ func (opts *commonOptions) bindCommonFlags(f *flagSet, defaultTimeout time.Durat
 		}
 		if opts.https && !common.port.IsSet() {
 			return errors.New("-https requires -port")
+		}
+		if opts.demo {
+			f.warnUnused("with -demo", common.token)
+			f.warnUnused("with -demo", tlsFlags...)
+			// The variable also sets this flag, and a variable never causes a warning.
+			if _, isVariable := os.LookupEnv(headerVariable); !isVariable {
+				f.warnUnused("with -demo", header)
+			}
 		}
 		return nil
 	})
@@ -132,7 +145,7 @@ func newCommand(prog *program, sub subcommand) *cli.Command {
 			return err
 		}
 		out := newPrinter(prog, sub.common.json)
-		for _, warning := range own.warnings {
+		for _, warning := range slices.Concat(own.warnings, shared.warnings) {
 			out.note("warning: %s", warning)
 		}
 		conn, err := connect(*sub.common, prog, out)

@@ -33,14 +33,23 @@ func newExporterCommand(prog *program) *cli.Command {
 	})
 }
 
-func (opts *exporterOptions) bindFlags(f *flagSet, _ commonFlags) {
+func (opts *exporterOptions) bindFlags(f *flagSet, common commonFlags) {
 	every := f.every(&opts.cacheFor, 0, "cache the metrics for this `time`")
-	f.string(&opts.tokenFile, "token-file", "", "`file` with the ACL token, read again when it changes")
+	tokenFile := f.string(&opts.tokenFile, "token-file", "", "`file` with the ACL token, read again when it changes")
 	listen := f.string(&opts.listen, "listen", "127.0.0.1:9646", "`address` to listen on; there is no access control")
 	once := f.bool(&opts.once, "once", "print the metrics and exit, with 1 if nomad_up is 0")
 
 	f.exclusive(once, listen)
 	f.exclusive(once, every)
+	f.afterParse(func() error {
+		f.warnUnused("because metrics are always in Prometheus's text format", common.json)
+		if opts.demo {
+			f.warnUnused("with -demo", tokenFile)
+		} else if opts.tokenFile != "" {
+			f.warnUnused("with -token-file", common.token)
+		}
+		return nil
+	})
 }
 
 func runExporter(ctx context.Context, opts exporterOptions, conn *connection, out *printer) error {

@@ -12,6 +12,9 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
+// headerVariable is the environment variable for the flag -header.
+const headerVariable = "NOMADOPS_HEADER"
+
 // newHeaderFlag returns the flag -header, which lets requests pass an access proxy.
 //
 // Headers are secrets, so no error about this flag repeats any part of its value. That includes the
@@ -21,7 +24,7 @@ func newHeaderFlag(headers *headerLines) cli.Flag {
 		Name: "header",
 		Usage: "add a header to all requests, as `'Name: value'`; can be repeated;\n" +
 			"the variable holds one header per line",
-		Sources: cli.EnvVars("NOMADOPS_HEADER"),
+		Sources: cli.EnvVars(headerVariable),
 		Value:   headers,
 		Action: func(_ context.Context, cmd *cli.Command, _ cli.Value) error {
 			// The usual error would quote the argument, which may be the value of an unquoted header.

@@ -93,6 +93,14 @@ func (opts *logsOptions) bindFlags(f *flagSet, common commonFlags) {
 		if selectsAgents && !opts.former.alwaysSelf {
 			f.warnUnused("with -agent, -server-id or -node-id", self)
 		}
+		switch {
+		case agent.IsSet():
+			f.warnUnused("with -agent", common.region, common.port, common.https)
+		case node.IsSet() && !server.IsSet():
+			f.warnUnused("with -node-id alone", common.port, common.https)
+		case opts.self && !selectsAgents && !opts.demo:
+			f.warnUnused("with -self", common.region, common.port, common.https)
+		}
 		return nil
 	})
 }
