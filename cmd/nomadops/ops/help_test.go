@@ -96,6 +96,7 @@ func TestHelpKeepsWarnings(t *testing.T) {
 		"profile": {"needs agent:write and agent:read, and also node:read"},
 		"rotate-key": {
 			"needs agent:write and node:read. It is sent to every server",
+			"always rotates the key in all regions",
 			"It can overlook a server",
 			"Before you start a server that has missed a rotation",
 		},
