@@ -194,7 +194,11 @@ func (all *faults) applyNext(injections []*Injection, w http.ResponseWriter, r *
 	injections[at].fault(w, r, func(w http.ResponseWriter, r *http.Request) { all.applyNext(injections[at+1:], w, r, next) })
 }
 
-// Delay delays the response by d.
+// Delay holds the request for d before the agent handles it. If the client gives up first, the
+// agent never handles the request, so a write that times out is not applied.
+//
+// For a write that is applied although its response is lost, use StallAfter(0) or ResetAfter(0).
+// They send only the status and the headers.
 func Delay(d time.Duration) Fault {
 	panicUnless(d >= 0, "Delay(%v): want 0 or more", d)
 	return func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
@@ -236,14 +240,16 @@ func Reset() Fault {
 
 // ResetAfter resets the connection after the headers and n bytes of the body.
 //
-// If the body has no more than n bytes, the connection is reset before the last byte.
+// If the body has no more than n bytes, the connection is reset before the last byte. A stream of
+// no more than n bytes arrives in full, and the connection is reset when the stream ends.
 func ResetAfter(n int) Fault {
 	return cut("ResetAfter", n, func(w http.ResponseWriter, _ *http.Request) { reset(w) })
 }
 
 // Truncate closes the connection after the headers and n bytes of the body.
 //
-// If the body has no more than n bytes, the connection is closed before the last byte.
+// If the body has no more than n bytes, the connection is closed before the last byte. A stream of
+// no more than n bytes arrives in full, and the connection is closed when the stream ends.
 func Truncate(n int) Fault {
 	return cut("Truncate", n, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 }
@@ -267,7 +273,8 @@ func Stall() Fault {
 // StallAfter sends the headers and n bytes of the body, and then stalls until the client gives up
 // or the agent stops.
 //
-// If the body has no more than n bytes, its last byte is not sent.
+// If the body has no more than n bytes, its last byte is not sent. A stream of no more than n bytes
+// arrives in full, but never ends.
 func StallAfter(n int) Fault { return cut("StallAfter", n, stall) }
 
 func stall(_ http.ResponseWriter, r *http.Request) {
@@ -297,7 +304,12 @@ func (d *dripper) Write(p []byte) (written int, err error) {
 		if err != nil {
 			return written, err
 		}
-		d.Flush()
+		if c, ok := d.ResponseWriter.(*cutter); ok {
+			// Dripping does not make the response a stream, so the cutter keeps its last byte.
+			c.wrappedWriter.Flush()
+		} else {
+			d.Flush()
+		}
 		pause(d.r, d.every)
 	}
 	return written, nil
@@ -317,8 +329,8 @@ func cut(name string, n int, end func(http.ResponseWriter, *http.Request)) Fault
 	}
 }
 
-// A cutter is a writer that cuts a response short. It always holds back the last byte written to
-// it, so that even a body below the limit stays incomplete.
+// A cutter is a writer that cuts a response short. It holds back the last byte written to it, so
+// that even a body below the limit stays incomplete.
 type cutter struct {
 	wrappedWriter
 	remaining int
@@ -336,14 +348,29 @@ func (c *cutter) Write(p []byte) (int, error) {
 	}
 	given := append(c.held, p...)
 	c.held = slices.Clone(given[len(given)-1:])
-	given = given[:len(given)-1]
-	if len(given) >= c.remaining {
-		c.ResponseWriter.Write(given[:c.remaining])
+	c.send(given[:len(given)-1])
+	return len(p), nil
+}
+
+// Flush sends the data written so far. For a stream, which has no Content-Length, that includes the
+// byte that was held back, because the reader needs it to complete the latest line or frame.
+func (c *cutter) Flush() {
+	isStream := c.Header().Get("Content-Length") == ""
+	if isStream && len(c.held) > 0 && !c.finished {
+		c.send(c.held)
+		c.held = nil
+	}
+	c.wrappedWriter.Flush()
+}
+
+// send passes p on, and cuts the response if that reaches the limit.
+func (c *cutter) send(p []byte) {
+	if len(p) >= c.remaining {
+		c.ResponseWriter.Write(p[:c.remaining])
 		c.finish()
 	}
-	c.remaining -= len(given)
-	c.ResponseWriter.Write(given)
-	return len(p), nil
+	c.remaining -= len(p)
+	c.ResponseWriter.Write(p)
 }
 
 func (c *cutter) finish() {

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -270,6 +271,74 @@ func TestFlushInFault(t *testing.T) {
 			line := make([]byte, 4)
 			require.NoError(t, errOf(io.ReadFull(response.Body, line)))
 			assert.Equal(t, "one\n", string(line))
+		})
+	}
+}
+
+// TestCutStream checks that the events before the cut arrive at once, and that the cut still comes.
+func TestCutStream(t *testing.T) {
+	const limit = 1000
+	for name, cut := range map[string]func(int) nomadtest.Fault{
+		"ResetAfter": nomadtest.ResetAfter, "Truncate": nomadtest.Truncate, "StallAfter": nomadtest.StallAfter,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Version("1.9.7"))
+			cluster.Agent("server-1").Inject(cut(limit), nomadtest.On("/v1/event/stream"))
+			began := time.Now()
+			stream := openEvents(t, cluster.Client("server-1"), "")
+			cluster.Publish(jobEvent("a"))
+			line, err := stream.lines.ReadString('\n')
+			require.NoError(t, err, name)
+			assert.Contains(t, line, `"Key":"a"`, name)
+			assert.Zero(t, time.Since(began), name)
+
+			cluster.Publish(jobEvent(strings.Repeat("b", limit)))
+			rest, err := io.ReadAll(stream.lines)
+			assert.Error(t, err, name)
+			if name != "ResetAfter" { // A reset discards what the client has not read yet.
+				assert.Len(t, "{}\n"+line+string(rest), limit, name)
+			}
+		})
+	}
+}
+
+// TestCutKeepsTheLastByte cuts short bodies that are flushed, but are not streams.
+func TestCutKeepsTheLastByte(t *testing.T) {
+	withLength := func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+		w.Header().Set("Content-Length", "4")
+		io.WriteString(w, "body")
+		w.(http.Flusher).Flush()
+	}
+	for name, faults := range map[string][]nomadtest.Fault{
+		"with a length": {withLength}, "dripping": {nomadtest.Drip(1, 0), nomadtest.Status(200, "body")},
+	} {
+		agent := start(t).Agent("server-1")
+		agent.Inject(nomadtest.Truncate(100))
+		for _, fault := range faults {
+			agent.Inject(fault)
+		}
+		response := httptest.NewRecorder()
+		assert.PanicsWithValue(t, http.ErrAbortHandler, func() { agent.ServeHTTP(response, httptest.NewRequest("GET", "/", nil)) })
+		assert.Equal(t, "bod", response.Body.String(), name)
+	}
+}
+
+// TestFaultsOfWrites checks which faults let a write take effect although its call fails.
+func TestFaultsOfWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault   nomadtest.Fault
+		workers int
+	}{
+		"Delay": {nomadtest.Delay(time.Minute), 2}, "StallAfter": {nomadtest.StallAfter(0), 1}, "ResetAfter": {nomadtest.ResetAfter(0), 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			client := agent.Client(nomad.WithRetries(0))
+			agent.Inject(c.fault, nomadtest.Times(1))
+			change := &nomad.SchedulerConfig{NumSchedulers: 1, EnabledSchedulers: []string{"_core"}}
+			require.Error(t, errOf(client.Agent.UpdateSchedulerConfig(t.Context(), change)), name)
+			time.Sleep(time.Hour)
+			assert.Equal(t, c.workers, get(t, client.Agent.SchedulerConfig).NumSchedulers, name)
 		})
 	}
 }
