@@ -11,8 +11,8 @@ import (
 // These ACL tokens are predefined for agents with the ACLs option. Pass them to nomad.WithToken.
 // The last three are invalid on purpose.
 //
-// In package nomad, Agent.Health and Agent.Join require no token. To add more tokens, use the Token
-// option, or Cluster.AddToken while the cluster is running.
+// In package nomad, Agent.Health requires no token, and neither does Agent.Join before version 2.1.
+// To add more tokens, use the Token option, or Cluster.AddToken while the cluster is running.
 const (
 	ManagementToken = "6d616e61-6765-6d65-6e74-20746f6b656e" // a token that may do everything
 	AgentReadToken  = "6167656e-7420-7265-6164-20746f6b656e" // a token with the right agent:read
@@ -105,10 +105,13 @@ func (a *machine) rightsOf(token string) (rights []string, known bool) {
 	return rights, known
 }
 
-// hasExpired reports whether token is ExpiredToken or was passed to Cluster.ExpireToken.
+// hasExpired reports whether token is ExpiredToken or was passed to Cluster.ExpireToken, and has
+// not been revoked.
 func (a *machine) hasExpired(token string) bool {
-	change, _ := a.tokenChanges.Load(token)
-	return token == ExpiredToken || change == expired
+	if change, changed := a.tokenChanges.Load(token); changed {
+		return change == expired
+	}
+	return token == ExpiredToken
 }
 
 func (a *machine) checkToken(r *http.Request, need permission) tokenStatus {

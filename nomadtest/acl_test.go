@@ -301,3 +301,36 @@ func TestOwnToken(t *testing.T) {
 	assert.ErrorIs(t, ask("/v1/acl/token/self", "global", local, nil), nomad.ErrPermissionDenied)
 	assert.ErrorIs(t, ask("/v1/acl/token/self", "global", nomadtest.ExpiredToken, nil), nomad.ErrInvalidToken)
 }
+
+func TestRevokeExpiredToken(t *testing.T) {
+	cluster := start(t, nomadtest.ACLs())
+	added := cluster.AddToken("agent:read")
+	cluster.ExpireToken(added)
+	for _, secret := range []string{added, nomadtest.ExpiredToken} {
+		self := func() string {
+			status, _, body := exchange(t, "GET", cluster.URL("server-1")+"/v1/agent/self", "X-Nomad-Token", secret)
+			return status + " " + body
+		}
+		require.Contains(t, self(), "ACL token expired")
+		cluster.RevokeToken(secret)
+		assert.Equal(t, "403 Permission denied", self())
+		assert.Panics(t, func() { cluster.RevokeToken(secret) })
+	}
+}
+
+func TestJoinRequiresAgentWrite(t *testing.T) {
+	for _, c := range []struct {
+		version, token string
+		want           error
+	}{
+		{"2.0.5", "", nil},
+		{"2.1.0", "", nomad.ErrPermissionDenied},
+		{"2.1.0", nomadtest.AgentReadToken, nomad.ErrPermissionDenied},
+		{"2.1.0", nomadtest.AgentWriteToken, nil},
+	} {
+		cluster := start(t, nomadtest.Servers(2), nomadtest.Unjoined(), nomadtest.ACLs(), nomadtest.Version(c.version))
+		_, err := cluster.Client("server-1", nomad.WithToken(c.token)).Agent.Join(t.Context(), cluster.Agent("server-2").SerfAddr())
+		assert.ErrorIs(t, err, c.want, c.version)
+		assert.Equal(t, c.want == nil, strings.Contains(view(t, cluster.Client("server-1")), "server-2"), c.version)
+	}
+}

@@ -89,7 +89,16 @@ func (a *authority) configure(name string, mutual bool, use func(*tls.Config)) {
 		config.ClientCAs = x509.NewCertPool()
 		config.ClientCAs.AddCert(a.cert)
 	}
+	forgetSessions(config)
 	use(config)
+}
+
+// forgetSessions gives config a new key for session tickets, so that no earlier TLS session can be
+// resumed. A client that resumes a session does not see the agent's certificate.
+func forgetSessions(config *tls.Config) {
+	var key [32]byte
+	rand.Read(key[:])
+	config.SetSessionTicketKeys([][32]byte{key})
 }
 
 // files returns the paths of the files that hold a client's TLS settings. The first call creates

@@ -1,12 +1,16 @@
 package nomadtest
 
 import (
+	"crypto/tls"
 	"crypto/x509"
+	"net/http"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
 )
 
 // TestRotationsAtTheSameTime checks that agents end with the certificate and the authority of the last rotation.
@@ -29,4 +33,46 @@ func TestRotationsAtTheSameTime(t *testing.T) {
 			require.NoError(t, err, a.name)
 		}
 	}
+}
+
+// TestSessionsEnd checks that a TLS session can be resumed until a restart or a rotation.
+func TestSessionsEnd(t *testing.T) {
+	cluster := New(t, TLS())
+	agent := cluster.Agent("server-1")
+	trusted := x509.NewCertPool()
+	require.True(t, trusted.AppendCertsFromPEM(cluster.TLS().CAPEM))
+	config := &tls.Config{RootCAs: trusted, ClientSessionCache: tls.NewLRUClientSessionCache(0)}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
+	connect := func() string {
+		response, err := client.Get(agent.URL() + "/v1/agent/health")
+		if err != nil {
+			require.ErrorAs(t, err, new(*tls.CertificateVerificationError))
+			return "refused"
+		}
+		defer response.Body.Close()
+		if response.TLS.DidResume {
+			return "resumed"
+		}
+		return "new"
+	}
+	require.Equal(t, "new resumed", connect()+" "+connect())
+	agent.Stop()
+	agent.Start()
+	require.Equal(t, "new resumed", connect()+" "+connect())
+	cluster.RotateTLS()
+	assert.Equal(t, "refused", connect())
+}
+
+func TestRotationRefusesAUsedClient(t *testing.T) {
+	cluster := New(t, TLS())
+	cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		w.Header().Set("Connection", "close")
+		next(w, r)
+	})
+	client := cluster.Client("server-1", nomad.WithRetries(0))
+	_, err := client.Agent.Members(t.Context())
+	require.NoError(t, err)
+	cluster.RotateTLS()
+	_, err = client.Agent.Members(t.Context())
+	assert.ErrorAs(t, err, new(*tls.CertificateVerificationError))
 }

@@ -292,7 +292,7 @@ func (c *Cluster) changeToken(caller, secret string, change any) {
 	secret = strings.ToLower(secret)
 	panicUnless(slices.ContainsFunc(c.Agents(), func(a *Agent) bool {
 		_, known := a.rightsOf(secret)
-		return a.acls && known
+		return a.acls && (known || a.hasExpired(secret))
 	}), "%s: no agent has this token", caller)
 	c.tokens.Store(secret, change)
 }

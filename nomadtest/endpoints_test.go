@@ -199,3 +199,15 @@ func TestEvents(t *testing.T) {
 		})
 	}
 }
+
+func TestRestartResetsSchedulers(t *testing.T) {
+	agent := start(t).Agent("server-1")
+	client := agent.Client()
+	before := get(t, client.Agent.SchedulerConfig)
+	change := &nomad.SchedulerConfig{NumSchedulers: 1, EnabledSchedulers: []string{"_core"}}
+	require.NoError(t, errOf(client.Agent.UpdateSchedulerConfig(t.Context(), change)))
+	require.NotEqual(t, before, get(t, client.Agent.SchedulerConfig))
+	agent.Stop()
+	agent.Start()
+	assert.Equal(t, before, get(t, client.Agent.SchedulerConfig))
+}

@@ -83,6 +83,11 @@ func (a *machine) serveServers(r *http.Request) (any, error) {
 }
 
 func (a *machine) serveJoin(r *http.Request) (any, error) {
+	if a.atLeast(2, 1) {
+		if err := a.authorize(r, reason403, agentWrite); err != nil {
+			return nil, err
+		}
+	}
 	addresses := r.URL.Query()["address"]
 	if len(addresses) == 0 {
 		return nil, errorf(400, "missing address to join")

@@ -107,6 +107,7 @@ func (a *Agent) openListeners() {
 	server := newServer(a)
 	server.ConnState = limit.track
 	if a.tls {
+		forgetSessions(a.tlsConfig.Load())
 		listener = tls.NewListener(listener, &tls.Config{
 			GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return a.tlsConfig.Load(), nil },
 		})

@@ -462,11 +462,12 @@ func (p *pool) installKey(key string) {
 	}
 }
 
-// markRunning marks the agent as running.
+// markRunning marks the agent as running, and resets what a real agent keeps only in memory.
 func (a *machine) markRunning() {
 	a.running = true
 	a.started = time.Now()
 	a.hasRegistered = false
+	a.workers = newWorkers()
 	a.runContext, a.cancelRun = context.WithCancel(context.Background())
 }
 
