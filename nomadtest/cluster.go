@@ -77,6 +77,7 @@ func (c *Cluster) joinServers() {
 		}
 	}
 	c.complete = true
+	c.settle()
 }
 
 func (c *Cluster) nextName(kind string) string {
@@ -90,6 +91,9 @@ func (c *Cluster) nextName(kind string) string {
 //
 // The leader adds the new server to Raft. If the cluster has no servers yet, pass Expect(1) so that
 // the new server becomes the leader.
+//
+// During a partition, the new server is on the side of the agents that Partition has not named. If
+// that side has no other server, it joins the others once it is no longer cut off from them.
 func (c *Cluster) AddServer(name string, opts ...AgentOption) *Agent {
 	return c.addOne(name, spec{server: true}, opts)
 }
@@ -118,6 +122,7 @@ func (c *Cluster) add(name string, s spec) *Agent {
 	a := newAgent(name, s, c.clients, c.memory)
 	a.tokenChanges = &c.tokens
 	a.nodeWith = func(path string) *Agent { return c.nodeWith(a, path) }
+	a.settle = c.settle
 	a.renewCertificate()
 	a.makeSocketPath()
 	a.listen()
@@ -139,6 +144,8 @@ func (c *Cluster) add(name string, s spec) *Agent {
 		a.pool = newPool(a.gossipKey)
 		if peer := c.anyServer(a); peer != nil && !s.unjoined {
 			a.pool = peer.pool
+		} else if !s.unjoined {
+			a.pool.awaitsPeer = slices.ContainsFunc(c.agents, a.mayJoin)
 		}
 	}
 	if c.complete {
@@ -148,17 +155,23 @@ func (c *Cluster) add(name string, s spec) *Agent {
 		if s.client {
 			c.setFirstServers(a)
 		}
+		c.settle()
 	}
 	return a
 }
 
 // setFirstServers sets a client agent's initial list of servers. The list comes from the
-// KnownServers option, and defaults to the running servers of the agent's region.
+// KnownServers option. It defaults to the running servers of the agent's region, with the stopped
+// ones as a fallback.
 func (c *Cluster) setFirstServers(a *Agent) {
 	a.servers = a.knownServers
+	a.remember(a.knownServers...)
 	for _, other := range c.agents {
-		if a.knownServers == nil && other.server && other.running && other.region == a.region {
-			a.servers = append(a.servers, other.rpcAddr())
+		if a.knownServers == nil && other.server && other.region == a.region {
+			a.remember(other.rpcAddr())
+			if other.running {
+				a.servers = append(a.servers, other.rpcAddr())
+			}
 		}
 	}
 	a.configured = a.servers
@@ -184,11 +197,20 @@ func (c *Cluster) nodeWith(server *Agent, path string) *Agent {
 // anyServer returns a server that newcomer can join, or nil if there is none.
 func (c *Cluster) anyServer(newcomer *Agent) *Agent {
 	for _, a := range c.agents {
-		if a.server && !a.unjoined && a.pool != nil && !a.pool.expelled && a.reaches(&newcomer.machine) && a.pool.keyring.shares(newcomer.pool.keyring) {
+		if newcomer.mayJoin(a) && a.reaches(&newcomer.machine) {
 			return a
 		}
 	}
 	return nil
+}
+
+// mayJoin reports whether peer is a server in another pool that a new server joins on its own,
+// provided that no partition separates them.
+func (a *Agent) mayJoin(peer *Agent) bool {
+	if !peer.server || peer.unjoined || peer.pool == a.pool {
+		return false
+	}
+	return !peer.pool.expelled && peer.pool.keyring.shares(a.pool.keyring)
 }
 
 // Agent returns the agent with the given name, and panics if there is none. The name may include
@@ -366,7 +388,8 @@ func (c *Cluster) failInOtherPools() {
 // Partition cuts the network between the named agents and all others. The named agents can still
 // reach each other. Servers see the servers on the other side as failed, and a side that has a
 // quorum elects a leader. Client agents lose contact with the servers on the other side. HTTP
-// clients can still reach every agent; use Agent.Inject to disrupt their requests.
+// clients can still reach every agent; use Agent.Inject to disrupt their requests. An event stream
+// that an agent forwards from the other side ends within a second.
 //
 // Each call separates one more group. An agent that was in an earlier group moves to the new one.
 // Heal reconnects all groups.
@@ -377,7 +400,7 @@ func (c *Cluster) Partition(names ...string) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	registerClients()
+	c.settle()
 	here := new(partition)
 	parts := map[*pool]*pool{}
 	for _, a := range agents {
@@ -393,17 +416,12 @@ func (c *Cluster) Partition(names ...string) {
 		}
 		a.pool = parts[a.pool]
 	}
-	seen := map[*pool]bool{}
-	for _, a := range c.agents {
-		if a.server && !seen[a.pool] {
-			seen[a.pool] = true
-			a.pool.failUnreached(func(other *machine) bool { return other.partition != a.partition })
-		}
-	}
+	c.regroup()
+	c.settle()
 }
 
 // Heal ends all partitions. The servers see each other again, and form one gossip pool with one
-// leader per region.
+// leader per region. Each server keeps the gossip keys that it has.
 func (c *Cluster) Heal() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -411,11 +429,10 @@ func (c *Cluster) Heal() {
 		a.partition = nil
 	}
 	for _, a := range c.agents {
-		for a.server && a.pool.cutFrom != nil {
-			part := a.pool
-			whole := a.pool.cutFrom.mergedPool()
-			part.cutFrom = nil
-			whole.merge(part)
+		if a.server && a.pool.expelled {
+			a.pool.observeHeal()
 		}
 	}
+	c.regroup()
+	c.settle()
 }

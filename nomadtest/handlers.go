@@ -383,6 +383,7 @@ func (a *machine) serveKeyring(r *http.Request) (any, error) {
 	case op == "use":
 		if failed = a.pool.countWithout(body.Key); failed == 0 {
 			ring.primary = body.Key
+			ring.uses++
 		}
 	case op == "remove" && known >= 0:
 		ring.keys = slices.Delete(slices.Clone(ring.keys), known, known+1)

@@ -34,7 +34,7 @@ func (a *Agent) end(status string) {
 	defer a.lifecycle.Unlock()
 	mu.Lock()
 	wasRunning := a.running
-	registerClients()
+	a.settle()
 	a.markStopped()
 	if wasRunning && a.server {
 		if status == left {
@@ -46,6 +46,7 @@ func (a *Agent) end(status string) {
 			p.observeStatus(&a.machine, status)
 		}
 	}
+	a.settle()
 	mu.Unlock()
 	if wasRunning {
 		a.closeServers()
@@ -74,6 +75,7 @@ func (a *Agent) Start() {
 		return
 	}
 	a.markRunning()
+	defer a.settle()
 	// Start serving only after the agent is marked as running, because a stopped agent aborts every
 	// request.
 	a.startServers()

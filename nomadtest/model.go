@@ -14,7 +14,7 @@ import (
 // holding the lock.
 //
 // Exported methods lock mu themselves, and callLocked locks it for request handlers. The functions
-// in servers.go and pool.go expect their callers to hold it.
+// in servers.go, pool.go, partition.go and settle.go expect their callers to hold it.
 var mu sync.Mutex
 
 // registry maps gossip and RPC addresses to the agents of all clusters. Agents find each other
@@ -39,6 +39,7 @@ type machine struct {
 	// The package-level mu guards the fields below.
 	running    bool
 	started    time.Time
+	starts     int             // number of times that the agent has been started
 	runContext context.Context // canceled when the agent stops
 	cancelRun  context.CancelFunc
 	mustRejoin bool              // whether the next start puts the server in a new pool
@@ -49,9 +50,14 @@ type machine struct {
 	config     json.RawMessage   // configuration for /v1/agent/self, built on first use
 	workers    workers
 
+	// missingKeys holds the gossip keys of the server's pool that the server itself lacks, because
+	// it was stopped or cut off when they were installed.
+	missingKeys map[string]bool
+
 	// The following fields are used by client agents. Servers are identified by RPC address.
 	servers         []string      // the servers currently in use
 	configured      []string      // the servers that the agent was configured with
+	fallback        []string      // the servers to try if none of those in use is reachable
 	learned         []string      // the servers that the last heartbeat returned
 	nextHeartbeat   time.Time     // when the next heartbeat is due
 	hasRegistered   bool          // whether the agent has registered since it started
@@ -62,15 +68,19 @@ type machine struct {
 	listeners []*listener
 }
 
-// A pool is a gossip pool. All of its servers have the same view of the members.
+// A pool is a gossip pool. All of its servers have the same view of the members. During a
+// partition, each side has its own copy of the pool.
 type pool struct {
 	members map[string]*member // keyed by full name, such as server-1.global
 	rafts   map[string]*raft   // keyed by region
 	keyring keyring
 	queries int // number of Serf queries made so far
 
-	cutFrom    *pool // the pool from which a partition split this one, or nil
-	mergedInto *pool
+	origin *origin // shared by all copies of the pool
+
+	// awaitsPeer is set if the pool was created for a new server because the servers that it would
+	// have joined were cut off.
+	awaitsPeer bool
 
 	// expelled is set if this pool was created for a server that was pruned while it was still
 	// running. restarted is set once that server has been restarted, which allows it to rejoin.
@@ -79,17 +89,20 @@ type pool struct {
 	restarted bool
 }
 
+// An origin identifies the pools that only a partition keeps apart. Like partition, the struct has
+// a field so that pointers to it differ.
+type origin struct{ _ byte }
+
 // A member is a server's entry in a gossip pool.
 type member struct {
 	agent  *machine
 	status string
 	tags   map[string]string
+	starts int // the agent's number of starts when the entry was made
 
 	// dead is set if the server stopped while it had the status "leaving". Its peers keep reporting
 	// that status.
 	dead bool
-
-	missingKeys map[string]bool // gossip keys installed while the server was stopped
 }
 
 // A raft holds the Raft state of one region.
@@ -141,6 +154,7 @@ type workers struct {
 type keyring struct {
 	keys    []string
 	primary string
+	uses    int // number of times that a key has been made the primary key
 }
 
 // These are the member statuses that Serf defines.

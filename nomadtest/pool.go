@@ -14,7 +14,7 @@ import (
 func (m *member) isRunning() bool { return m.status == alive || m.status == leaving && !m.dead }
 
 func newPool(key string) *pool {
-	return &pool{members: map[string]*member{}, rafts: map[string]*raft{}, keyring: newKeyring(key)}
+	return &pool{members: map[string]*member{}, rafts: map[string]*raft{}, keyring: newKeyring(key), origin: new(origin)}
 }
 
 func (p *pool) raft(region string) *raft {
@@ -32,9 +32,9 @@ func (p *pool) add(a *machine) {
 
 // addMember is like add, but does not log the event or update Raft.
 func (p *pool) addMember(a *machine) *member {
-	m := &member{agent: a, status: alive, tags: a.memberTags()}
-	if before := p.members[a.fullName()]; before != nil && before.agent == a {
-		m.missingKeys = before.missingKeys
+	m := &member{agent: a, status: alive, tags: a.memberTags(), starts: a.starts}
+	if before := p.members[a.fullName()]; before == nil || before.agent != a {
+		a.missingKeys = nil
 	}
 	p.members[a.fullName()] = m
 	return m
@@ -82,6 +82,16 @@ func (p *pool) observeStatus(a *machine, status string) {
 	}
 }
 
+// observeHeal records the end of a partition in p, which is the pool of a server that was pruned
+// while it was running.
+func (p *pool) observeHeal() {
+	for _, m := range p.members {
+		if m.status == failed && m.agent.running {
+			m.status = alive
+		}
+	}
+}
+
 // memberEvents maps each member status to the event that servers log when a member changes to it.
 var memberEvents = map[string]string{alive: "EventMemberJoin", failed: "EventMemberFailed", left: "EventMemberLeave"}
 
@@ -122,26 +132,19 @@ func mergePools(p, other *pool) {
 	}
 }
 
-// merge moves the members of other into p.
-//
-// If the pools disagree about a member, the status alive takes precedence, then left, then failed.
+// merge joins two pools, and updates Raft.
 func (p *pool) merge(other *pool) {
 	if p == other {
 		return
 	}
-	for name, m := range other.members {
-		mine := p.members[name]
-		switch {
-		case mine == nil, m.isRunning(), m.status == left && mine.status == failed:
-			p.members[name] = m
-		}
-	}
+	// The copies of other on the far side of a partition become copies of p.
+	former := other.origin
 	for _, a := range registry {
-		if a.pool == other {
-			a.pool = p
+		if a.server && a.pool.origin == former {
+			a.pool.origin = p.origin
 		}
 	}
-	other.mergedInto = p
+	p.takeMembers(other)
 	for region, r := range other.rafts {
 		// Each region keeps only one Raft state. Keep this pool's state, unless it has never had an
 		// election or only the other pool has a leader.
@@ -151,6 +154,30 @@ func (p *pool) merge(other *pool) {
 		}
 	}
 	p.updateRaft()
+}
+
+// takeMembers moves the members of other into p.
+func (p *pool) takeMembers(other *pool) {
+	for name, m := range other.members {
+		if mine := p.members[name]; mine == nil || m.supersedes(mine) {
+			p.members[name] = m
+		}
+	}
+	for _, a := range registry {
+		if a.pool == other {
+			a.pool = p
+		}
+	}
+}
+
+// supersedes reports whether m replaces another pool's entry for the same server. An entry from a
+// later start of the server takes precedence. Otherwise the status alive does, then left, then
+// failed.
+func (m *member) supersedes(other *member) bool {
+	if m.starts != other.starts {
+		return m.starts > other.starts
+	}
+	return m.isRunning() || m.status == left && other.status == failed
 }
 
 // transferLeadership makes a server the leader of its region, and reports whether it succeeded. The
@@ -215,7 +242,8 @@ func (p *pool) forceLeave(name string, prune bool) {
 // never has a leader.
 func (p *pool) expel(a *machine) {
 	a.pool = p.split()
-	a.pool.cutFrom = nil
+	a.pool.origin = new(origin)
+	a.pool.awaitsPeer = false
 	a.pool.expelled = true
 	for _, r := range a.pool.rafts {
 		r.leader = ""
@@ -359,7 +387,7 @@ func newKeyring(key string) keyring {
 	if key == "" {
 		return keyring{}
 	}
-	return keyring{[]string{key}, key}
+	return keyring{keys: []string{key}, primary: key}
 }
 
 // shares reports whether two servers with these keyrings can decrypt each other's gossip.
@@ -369,8 +397,8 @@ func (k keyring) shares(other keyring) bool {
 
 // split returns a copy of the pool, for use by servers that are being cut off from it.
 func (p *pool) split() *pool {
-	part := &pool{members: map[string]*member{}, rafts: map[string]*raft{}, keyring: p.keyring, cutFrom: p,
-		expelled: p.expelled, restarted: p.restarted}
+	part := &pool{members: map[string]*member{}, rafts: map[string]*raft{}, keyring: p.keyring, origin: p.origin,
+		awaitsPeer: p.awaitsPeer, expelled: p.expelled, restarted: p.restarted}
 	for name, m := range p.members {
 		known := *m
 		part.members[name] = &known
@@ -393,15 +421,6 @@ func (p *pool) failUnreached(isUnreached func(*machine) bool) {
 		}
 	}
 	p.updateRaft()
-}
-
-// mergedPool returns the pool that p was eventually merged into, or p itself if it was never
-// merged.
-func (p *pool) mergedPool() *pool {
-	for p.mergedInto != nil {
-		p = p.mergedInto
-	}
-	return p
 }
 
 // member returns the agent's entry in its gossip pool, or nil if it has none.
@@ -440,32 +459,40 @@ func (a *machine) reaches(other *machine) bool {
 // countWithout returns the number of running members that lack the given gossip key.
 func (p *pool) countWithout(key string) (n int) {
 	for _, m := range p.runningMembers() {
-		if m.missingKeys[key] {
+		if m.agent.missingKeys[key] {
 			n++
 		}
 	}
 	return n
 }
 
-// installKey installs a gossip key on the running members, and records that the other members lack
-// it.
+// installKey installs a gossip key on the pool's running servers, and records that its stopped
+// servers lack it. Servers on the other side of a partition have a keyring of their own.
 func (p *pool) installKey(key string) {
 	for _, m := range p.members {
-		if m.isRunning() {
-			delete(m.missingKeys, key)
-			continue
+		switch {
+		case m.agent.pool != p:
+		case m.isRunning():
+			delete(m.agent.missingKeys, key)
+		default:
+			m.agent.missKey(key)
 		}
-		if m.missingKeys == nil {
-			m.missingKeys = map[string]bool{}
-		}
-		m.missingKeys[key] = true
 	}
+}
+
+// missKey records that the server lacks a gossip key.
+func (a *machine) missKey(key string) {
+	if a.missingKeys == nil {
+		a.missingKeys = map[string]bool{}
+	}
+	a.missingKeys[key] = true
 }
 
 // markRunning marks the agent as running, and resets what a real agent keeps only in memory.
 func (a *machine) markRunning() {
 	a.running = true
 	a.started = time.Now()
+	a.starts++
 	a.hasRegistered = false
 	a.workers = newWorkers()
 	a.runContext, a.cancelRun = context.WithCancel(context.Background())
