@@ -9,6 +9,7 @@ import (
 // mu.
 type eventLog struct {
 	index      uint64                 // Raft index of the last write
+	reported   uint64                 // highest X-Nomad-Index that a response has had
 	regions    map[string]eventBuffer // the events on each region's leader, keyed by region
 	servers    map[string]eventBuffer // the events replicated to each server, keyed by name
 	restores   int                    // number of snapshot restores so far

@@ -342,3 +342,29 @@ func TestPublishRefuses(t *testing.T) {
 	assert.Panics(t, func() { cluster.AddNamespace("default") })
 	assert.Panics(t, func() { cluster.AddNamespace("a b") })
 }
+
+func TestPartitionEndsAForwardedStream(t *testing.T) {
+	for _, publishes := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1))
+			stream := openEvents(t, cluster.Client("client-1"), "")
+			began := time.Now()
+			cluster.Partition("client-1")
+			if publishes {
+				cluster.Publish(jobEvent("a"))
+			}
+			lines, text := stream.rest(false)
+			assert.Empty(t, lines+text)
+			assert.LessOrEqual(t, time.Since(began), time.Second)
+		})
+	}
+}
+
+func TestPublishAfterAList(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(3))
+	assert.EqualValues(t, 11, cluster.Publish(jobEvent("a")), "the first index does not depend on the nodes")
+	_, listed := nodeList(t, cluster.Client("client-1"), nil)
+	require.EqualValues(t, 13, listed)
+	assert.EqualValues(t, 12, cluster.Publish(nomadtest.Event{Topic: "Job", Index: 12}))
+	assert.EqualValues(t, 14, cluster.Publish(jobEvent("b")))
+}

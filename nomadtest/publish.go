@@ -43,15 +43,17 @@ type Event struct {
 }
 
 // Publish sends events to the event streams as a single write, and returns the index of that write.
-// It does not affect what list endpoints return; use Agent.Inject for that.
+// It does not affect what list endpoints return; use Agent.Inject for that. Unless the events have
+// an Index, the write has a higher index than any list that the agents have returned, apart from
+// injected responses.
 //
 // Like real servers, the servers keep the events of the last 101 writes, and close a stream that
 // falls further behind. That can happen to any stream if a test publishes more writes than that
 // without a pause. A server without a leader receives the events once it has a leader again.
 //
 // Publish panics if there are no events, if an event has no Topic, if its namespace or region does
-// not exist in the cluster, if its Object cannot be encoded, if its Index is below the last index,
-// or if the events differ in Index or Region.
+// not exist in the cluster, if its Object cannot be encoded, if its Index is below that of the
+// previous write, or if the events differ in Index or Region.
 func (c *Cluster) Publish(events ...Event) uint64 {
 	panicUnless(len(events) > 0, "Publish: want at least one event")
 	first := events[0]
@@ -71,7 +73,7 @@ func (c *Cluster) Publish(events ...Event) uint64 {
 	for _, e := range events {
 		panicUnless(e.Namespace == "" || slices.Contains(names, e.Namespace), "Publish: Namespace %q: want one of %q, or call AddNamespace", e.Namespace, names)
 	}
-	f.index = cmp.Or(first.Index, c.events.index+1)
+	f.index = cmp.Or(first.Index, max(c.events.index, c.events.reported)+1)
 	panicUnless(f.index >= c.events.index, "Publish: Index %d: want %d or more, or 0 for the next", f.index, c.events.index)
 	c.events.add(region, f)
 	for _, server := range servers {

@@ -156,6 +156,7 @@ func (m withMeta) writeHeaders(h http.Header) {
 	if m.next != "" {
 		h.Set("X-Nomad-Nexttoken", m.next)
 	}
+	m.server.events.reported = max(m.server.events.reported, uint64(m.index))
 	h.Set("X-Nomad-Index", strconv.Itoa(m.index))
 	h.Set("X-Nomad-Knownleader", strconv.FormatBool(known))
 	h.Set("X-Nomad-Lastcontact", strconv.FormatInt(contact.Milliseconds(), 10))
