@@ -23,7 +23,7 @@ import (
 // An upgradedAgent has several outages without being able to send its stored log. After the last
 // one it can, and it records what becomes of those responses.
 type upgradedAgent struct {
-	// messages holds the entries of the log, which are a minute apart. Each run of messages that
+	// messages holds the entries of the log, which are an hour apart. Each run of messages that
 	// start with "live" is sent on one live log, and an outage follows it.
 	messages []string
 
@@ -42,7 +42,7 @@ type upgradedAgent struct {
 
 // offsetOf returns the time of a message, as an argument for at.
 func (a *upgradedAgent) offsetOf(message string) time.Duration {
-	return time.Duration(slices.Index(a.messages, message)-len(a.messages)) * time.Minute
+	return time.Duration(slices.Index(a.messages, message)-len(a.messages)) * time.Hour
 }
 
 // liveRuns returns the lines of each live log before the upgrade.
@@ -97,6 +97,9 @@ func (a *upgradedAgent) serveStored(w http.ResponseWriter, r *http.Request, _ ht
 	for _, message := range a.messages[max(0, slices.Index(a.messages, a.firstStored)):] {
 		line := inText(a.offsetOf(message), "info", message)
 		if a.usesJournal {
+			if period, _ := time.ParseDuration(r.FormValue("logs_since")); time.Since(at(a.offsetOf(message))) > period+time.Minute {
+				continue
+			}
 			line = "Jan 01 00:00:00 host nomad[1]:     " + line
 		}
 		a.mu.Unlock()
