@@ -465,3 +465,42 @@ func TestDiscoveryAfterIdleReplacement(t *testing.T) {
 		assert.NoError(t, errorOf(atClientAgent.Agent.Members(t.Context())))
 	})
 }
+
+// TestCopyForDiscoveredServerKeepsPassword makes a copy for the server in use, as survey.Look does.
+// The password in the first address must go there, but not to any other new address.
+func TestCopyForDiscoveredServerKeepsPassword(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		for _, agent := range cluster.Agents() {
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if _, _, hasPassword := r.BasicAuth(); !hasPassword {
+					w.WriteHeader(http.StatusUnauthorized)
+					return
+				}
+				next(w, r)
+			}, nomadtest.On("members"))
+		}
+		client := hostsOf(cluster).client(t, nomad.WithAddress("http://user:password@192.0.2.1:4646"))
+		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+		time.Sleep(time.Second)
+		cluster.Agent("server-1").Stop()
+		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+		inUse := client.CurrentAddress()
+		require.NotEqual(t, client.Address(), inUse)
+
+		membersOfCopy := func(opts ...nomad.Option) error {
+			single, err := client.With(opts...)
+			require.NoError(t, err)
+			return errorOf(single.Agent.Members(t.Context()))
+		}
+		for _, address := range []string{"http://192.0.2.2:4646", "http://192.0.2.3:4646"} {
+			if address == inUse {
+				assert.NoError(t, membersOfCopy(nomad.WithAddress(address)))
+			} else {
+				assert.ErrorIs(t, membersOfCopy(nomad.WithAddress(address)), nomad.ErrPermissionDenied)
+			}
+		}
+		otherProxy := nomad.WithAddress("http://user:other@192.0.2.9:4646")
+		assert.ErrorIs(t, membersOfCopy(otherProxy, nomad.WithAddress(inUse)), nomad.ErrPermissionDenied)
+	})
+}
