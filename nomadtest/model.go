@@ -60,6 +60,7 @@ type machine struct {
 	fallback        []string      // the servers to try if none of those in use is reachable
 	learned         []string      // the servers that the last heartbeat returned
 	nextHeartbeat   time.Time     // when the next heartbeat is due
+	pinnedUntil     time.Time     // with RealDelays, when the list from UpdateServers expires
 	hasRegistered   bool          // whether the agent has registered since it started
 	clockOffset     time.Duration // added to the agent's clock by this package's tests
 	strictHeartbeat bool          // whether only a due heartbeat renews the server list

@@ -78,12 +78,15 @@ func (p *pool) settle() {
 }
 
 // register records that a client agent has reached server, and has been told the addresses of its
-// peers. A list that was set with UpdateServers stays in force until a heartbeat is due or the
-// peers change.
+// peers. A list that was set with UpdateServers stays in force until a heartbeat is due or,
+// without RealDelays, the peers change.
 func (a *machine) register(server *machine, peers []string) {
 	a.hasRegistered = true
 	if len(a.servers) == 0 && !a.server {
 		a.servers = []string{server.rpcAddr()}
+	}
+	if a.now().Before(a.pinnedUntil) {
+		return
 	}
 	if !a.now().Before(a.nextHeartbeat) || !slices.Equal(peers, a.learned) {
 		a.remember(peers...)

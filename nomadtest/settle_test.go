@@ -73,6 +73,21 @@ func TestUpdateServersLastsUntilAHeartbeat(t *testing.T) {
 	}
 }
 
+// TestUpdateServersWithRealDelays changes the servers before the next heartbeat. The client agent
+// must not learn of the others until then.
+func TestUpdateServersWithRealDelays(t *testing.T) {
+	for wait, want := range map[time.Duration]string{0: "client-1 down", 15 * time.Second: "client-1 ready"} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(5), nomadtest.ClientAgents(1, nomadtest.RealDelays()))
+			require.NoError(t, cluster.Client("client-1").Agent.UpdateServers(t.Context(), cluster.Agent("server-5").RPCAddr()))
+			cluster.Agent("server-4").Stop()
+			time.Sleep(wait)
+			cluster.Agent("server-5").Stop()
+			assert.Equal(t, want, nodesAt(t, cluster, "server-1"), wait)
+		})
+	}
+}
+
 func TestNodeAddedWhileTheServersAreStopped(t *testing.T) {
 	cluster := start(t)
 	server := cluster.Agent("server-1")
