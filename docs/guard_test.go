@@ -59,6 +59,6 @@ func TestGuardExample(t *testing.T) {
 
 		line, err := bufio.NewReader(stderr).ReadString('\n')
 		require.NoError(t, err, "the program ended without a word")
-		assert.Contains(t, line, "this agent is not a server")
+		assert.Contains(t, line, "server not enabled")
 	})
 }

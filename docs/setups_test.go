@@ -111,7 +111,7 @@ func TestProgramsInEachSetup(t *testing.T) {
 		{"reaper", oneServer, "left", ""},
 		{"reaper", deadFirst, "left", ""},
 		{"reaper", clientFirst, "left", ""},
-		{"reaper", clientAlone, "failed", "this agent is not a server"},
+		{"reaper", clientAlone, "failed", "server not enabled"},
 		{"remove", oneServer, "removed", ""},
 		{"remove", deadFirst, "removed", ""},
 		{"remove", clientFirst, "removed", ""},
