@@ -484,7 +484,12 @@ func TestCopyForDiscoveredServerKeepsPassword(t *testing.T) {
 		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
 		time.Sleep(time.Second)
 		cluster.Agent("server-1").Stop()
-		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+		// The agent in use changes only when a probe has confirmed its failure. One call does not
+		// always lead to that, but the regular probe does.
+		for range 15 {
+			require.NoError(t, errorOf(client.Agent.Members(t.Context())))
+			time.Sleep(time.Second)
+		}
 		inUse := client.CurrentAddress()
 		require.NotEqual(t, client.Address(), inUse)
 
