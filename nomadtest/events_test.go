@@ -175,6 +175,22 @@ func (s *rawStream) rest(mayStaySilent bool) (lines, text string) {
 	return string(all[:end]), string(all[end:])
 }
 
+// isStreamCompressed reports whether an agent compresses the event stream for a request that accepts
+// gzip, as those of the official client do.
+func isStreamCompressed(t *testing.T, client *nomad.Client) bool {
+	t.Helper()
+	client, err := client.With(nomad.WithCompression(true))
+	require.NoError(t, err)
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, client.Address()+"/v1/event/stream", nil)
+	require.NoError(t, err)
+	request.Header.Set("Accept-Encoding", "gzip")
+	response, err := client.HTTPClient().Do(request)
+	require.NoError(t, err)
+	defer response.Body.Close()
+	require.Equal(t, http.StatusOK, response.StatusCode)
+	return response.Header.Get("Content-Encoding") == "gzip"
+}
+
 func conformEvents(t *testing.T, server eventServer) {
 	version := get(t, server.client.Agent.Self).Config.Version.Version
 	isSilent := wire.Since(version, "1.11.2")
@@ -190,6 +206,9 @@ func conformEvents(t *testing.T, server eventServer) {
 
 	// A stream that begins at the oldest frame of a real server can be ended by the next write.
 	openAtEnd := func(query string) *rawStream { return open("%s&index=%d", query, math.MaxInt32) }
+
+	// Whether a stream is compressed.
+	assert.Equal(t, !isSilent, isStreamCompressed(t, server.client), "only versions before 1.11.2 compress the stream")
 
 	// Where a stream begins.
 	live := open("topic=Job")

@@ -128,3 +128,38 @@ func TestNodesChangeOnlyWithALeader(t *testing.T) {
 	_, index = nodeList(t, cluster.Client("server-3"), nil)
 	assert.Equal(t, before, index)
 }
+
+// TestRestartForgetsLearnedServers restarts a client agent whose only configured server has left.
+func TestRestartForgetsLearnedServers(t *testing.T) {
+	cluster := start(t, nomadtest.Servers(3))
+	configured := cluster.Agent("server-3")
+	node := cluster.AddClientAgent("client-1", nomadtest.KnownServers(configured.RPCAddr()))
+	require.Len(t, get(t, node.Client().Agent.Servers), 3)
+	configured.Leave()
+	require.Equal(t, "client-1 ready", nodesAt(t, cluster, "server-1"))
+
+	node.Stop()
+	node.Start()
+	assert.Equal(t, "client-1 down", nodesAt(t, cluster, "server-1"))
+	assert.Equal(t, []string{configured.RPCAddr()}, get(t, node.Client().Agent.Servers))
+
+	configured.Start()
+	assert.Equal(t, "client-1 ready", nodesAt(t, cluster, "server-1"))
+}
+
+// TestRestartLearnsServersAgain restarts a client agent whose configured server is running. It must
+// learn the others at once, even if a list of UpdateServers was in force before the restart.
+func TestRestartLearnsServersAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		configured := cluster.Agent("server-3")
+		node := cluster.AddClientAgent("client-1", nomadtest.KnownServers(configured.RPCAddr()), nomadtest.RealDelays())
+		require.NoError(t, node.Client().Agent.UpdateServers(t.Context(), configured.RPCAddr()))
+
+		node.Stop()
+		node.Start()
+		configured.Stop()
+		assert.Equal(t, "client-1 ready", nodesAt(t, cluster, "server-1"))
+		assert.Len(t, get(t, node.Client().Agent.Servers), 2)
+	})
+}
