@@ -103,3 +103,28 @@ func TestSilentStreams(t *testing.T) {
 		assert.Equal(t, 47*time.Second, time.Since(began)) // its wait and a sixteenth, and WithTimeout
 	})
 }
+
+// TestHTTPClientEventsWithGzip asks for a compressed stream, as the official client does. The first
+// agent refuses it without a byte, so it is opened at the next one.
+func TestHTTPClientEventsWithGzip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs(), nomadtest.Version("1.11.2"))
+		refusal := cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			r.Header.Set("X-Nomad-Token", nomadtest.UnknownToken)
+			next(w, r)
+		}, onEventStream)
+		addresses := nomad.WithAddresses(cluster.URL("server-1"), cluster.URL("server-2"))
+		client := cluster.Client("server-1", addresses, nomad.WithCompression(true))
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, client.Address()+"/v1/event/stream", nil)
+		require.NoError(t, err)
+		req.Header.Set("Accept-Encoding", "gzip")
+		res, err := client.HTTPClient().Do(req)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		require.Equal(t, 1, refusal.Hits())
+		first := make([]byte, 2)
+		_, err = io.ReadFull(res.Body, first)
+		require.NoError(t, err)
+		assert.Equal(t, "{}", string(first))
+	})
+}

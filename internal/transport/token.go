@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"strings"
 	"sync"
 	"time"
@@ -118,17 +119,25 @@ func (r *request) hasOutdatedToken(ctx context.Context, conns *connections) bool
 	if r.renewedToken != "" || r.route.isAboutToken || !token.hasReplaced(r.callerToken) {
 		return false
 	}
-	isValid := func(secret string) bool {
+	// A lookup that fails for another reason than a refusal shows neither that a token is valid nor
+	// that it is invalid.
+	lookUp := func(secret string) (isValid, isInvalid bool) {
 		// A successful lookup is not enough, because before Nomad 1.10.1 it also succeeds for an
 		// expired token. So check the token's expiration time too.
 		var self struct{ ExpirationTime time.Time }
 		err := r.newTokenProbe(selfTokenPath, secret).fetch(ctx, conns, &self)
-		return err == nil && !hasExpired(self.ExpirationTime)
+		if err != nil {
+			return false, errors.Is(err, ErrPermissionDenied)
+		}
+		isExpired := hasExpired(self.ExpirationTime)
+		return !isExpired, isExpired
 	}
 	expires, isIdentity := expiry(r.callerToken)
 	isOutdated := hasExpired(expires)
 	if !isIdentity {
-		isOutdated = isValid(token.current()) && !isValid(r.callerToken)
+		if isCurrentValid, _ := lookUp(token.current()); isCurrentValid {
+			_, isOutdated = lookUp(r.callerToken)
+		}
 	}
 	if isOutdated {
 		token.Former.set(r.callerToken, true)
