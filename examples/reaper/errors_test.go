@@ -47,3 +47,65 @@ func TestCannotAct(t *testing.T) {
 		})
 	}
 }
+
+// TestNoMembers has a reaper that can never list the members. With -once, it gives up after a minute.
+func TestNoMembers(t *testing.T) {
+	for name, fail := range map[string]func(*nomadtest.Cluster, string){
+		"the token has expired": (*nomadtest.Cluster).ExpireToken,
+		"the agent is down":     func(c *nomadtest.Cluster, _ string) { c.Agent("server-1").Stop() },
+		"the agent hangs":       func(c *nomadtest.Cluster, _ string) { c.Agent("server-1").Inject(nomadtest.Stall()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.ACLs())
+				token := cluster.AddToken("management")
+				client := cluster.Client("server-1", nomad.WithToken(token))
+				fail(cluster, token)
+				log := captureLog()
+				runForAnHour := func() error {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+					defer cancel()
+					return run(ctx, client.Agent, client)
+				}
+
+				setFlag(t, once, true)
+				began := time.Now()
+				assert.ErrorContains(t, runForAnHour(), "the members could not be listed")
+				assert.Equal(t, time.Minute, time.Since(began))
+				assert.Contains(t, log.String(), "nothing is done until the members can be listed")
+
+				setFlag(t, once, false)
+				assert.ErrorIs(t, runForAnHour(), context.DeadlineExceeded)
+			})
+		})
+	}
+}
+
+// TestOnceOutlastsRestart restarts the reaper's server before and after the first list of members.
+func TestOnceOutlastsRestart(t *testing.T) {
+	for name, test := range map[string]struct{ stop, start time.Duration }{
+		"at the start": {0, 45 * time.Second},
+		"later":        {30 * time.Second, 5 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				setFlag(t, once, true)
+				setFlag(t, after, 2*time.Minute)
+				setFlag(t, keep, 3)
+				setFlag(t, dryRun, false)
+				cluster := nomadtest.New(t, nomadtest.Servers(5))
+				cluster.Agent("server-5").Stop()
+				server := cluster.Agent("server-1")
+				time.AfterFunc(test.stop, server.Stop)
+				time.AfterFunc(test.start, server.Start)
+				synctest.Wait()
+
+				log := captureLog()
+				client := server.Client()
+				assert.NoError(t, run(t.Context(), client.Agent, client))
+				assert.Contains(t, log.String(), "nothing is done until the members can be listed")
+				assert.Contains(t, log.String(), `msg="forced to leave" server=server-5.global`)
+			})
+		})
+	}
+}
