@@ -79,7 +79,9 @@ func TestRollingRestartSkipsRemovedServer(t *testing.T) {
 	require.NotContains(t, memberStatuses(t, eu), "server-5.eu")
 	require.Equal(t, nomad.StatusLeft, memberStatuses(t, global.Client())["server-5.eu"])
 
-	names, _, err := restartSimulated(t, restart, cluster, []string{"NOMAD_ADDR=" + global.URL(), "WAIT=1m"}, "eu")
+	names, output, err := restartSimulated(t, restart, cluster, []string{"NOMAD_ADDR=" + global.URL(), "WAIT=1m"}, "eu")
 	require.NoError(t, err)
+	assert.Contains(t, output, "skipping server-5.eu, which is listed as left")
+	assert.Equal(t, 1, strings.Count(output, "skipping"), "servers of other regions are not named")
 	assert.ElementsMatch(t, []string{"server-2.eu", "server-3.eu", "server-4.eu"}, names)
 }

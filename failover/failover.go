@@ -37,6 +37,9 @@ import (
 // option. Like the official client, the result asks for compressed responses. On a fast network,
 // [nomad.WithCompression](false) makes it several times faster.
 //
+// The option [nomad.FromEnvironment] lets NOMAD_ADDR win over config.Address, and any TLS variable
+// then replaces all of config.TLSConfig.
+//
 // If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
 // of them on to another call of NewClient. Do not build other URLs from it, because its path holds the
 // further addresses. As with the official client, it is nil if the first address is an IP address

@@ -21,6 +21,10 @@
 // With the Debug option they also serve /debug/pprof/. Filters support every operator except any
 // and all.
 //
+// A client agent that has stopped is listed as down at once, where Nomad needs 20 to 30 s. Nodes
+// change only while their region has a leader. Cluster.Partition ends the event streams that cross
+// the partition.
+//
 // Other endpoints that tools commonly call respond as they would in a cluster without any jobs, so
 // that the commands nomad status, nomad node status and nomad operator debug work:
 //

@@ -73,6 +73,9 @@ func (e HealthEvent) MarshalJSON() ([]byte, error) {
 // requested role and the call does not go on to a server (see nomad.Agent.Health), Health reports an
 // Outage with ErrServerOnly or ErrClientOnly. A change in the agent's message alone is not reported.
 //
+// Give a watch for nomad.RoleServer only the addresses of servers. With a client agent first, each
+// poll asks that agent too, and Nomad logs an error there.
+//
 // It requires no ACL token.
 func Health(
 	ctx context.Context, agent HealthAgent, opts Options, roles ...nomad.Role,

@@ -15,7 +15,9 @@ import (
 )
 
 func main() {
-	// The option is not required. With it, the program also finds the task API when it runs as a task.
+	// With FromEnvironment, the program also finds the task API when it runs as a task. Leave the option
+	// out if you change the config: it lets NOMAD_ADDR win over config.Address, and any TLS variable
+	// replaces all of config.TLSConfig.
 	client, err := failover.NewClient(api.DefaultConfig(), nomad.FromEnvironment())
 	if err != nil {
 		log.Fatal(err)

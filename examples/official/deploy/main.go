@@ -1,10 +1,13 @@
 // Deploy registers a job with Nomad's official client, and finds out whether that has worked even if servers fail meanwhile. It never overwrites a
 // version that somebody else registers after it has read the job.
 //
-//	NOMAD_ADDR=https://nomad.example.com go run . web.nomad.hcl
+//	go build
+//	NOMAD_ADDR=https://nomad.example.com ./deploy web.nomad.hcl
 //
 // The exit status is 0 if the job is registered, 1 if it is not, and 3 if that could not be found out. It requires Nomad 1.6 or later, and the ACL
 // capabilities parse-job, read-job and submit-job.
+//
+// Build the program as shown, because go run turns the exit status 3 into 1.
 package main
 
 import (
@@ -45,7 +48,9 @@ func run(file string) error {
 	if err != nil {
 		return err
 	}
-	// FromEnvironment is not required. With it, the program also finds the task API when it runs as a task.
+	// With FromEnvironment, the program also finds the task API when it runs as a task. Leave the option
+	// out if you change the config: it lets NOMAD_ADDR win over config.Address, and any TLS variable
+	// replaces all of config.TLSConfig.
 	config := api.DefaultConfig()
 	client, err := failover.NewClient(config, nomad.FromEnvironment(), nomad.WithWaitForReady())
 	if err != nil {
