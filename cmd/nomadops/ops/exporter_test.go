@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -307,4 +308,73 @@ func TestStatisticsWithoutQuorum(t *testing.T) {
 			assert.Contains(t, got.out, "nomad_server_"+metric+`{region="global",server="server-3.global"}`)
 		}
 	})
+}
+
+// TestRecoveredOnlyWhenSeen has a dead server that the exporter can no longer check. Only its return
+// is logged as a recovery.
+func TestRecoveredOnlyWhenSeen(t *testing.T) {
+	for name, hide := range map[string]func(*testing.T, *nomadtest.Cluster){
+		"the other agents stop": func(_ *testing.T, c *nomadtest.Cluster) {
+			c.Agent("server-1").Stop()
+			c.Agent("server-2").Stop()
+		},
+		"it is marked as left": func(t *testing.T, c *nomadtest.Cluster) {
+			require.NoError(t, c.Client("server-1").Agent.ForceLeave(t.Context(), "server-3.global"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const failed, recovered = `msg=failed part="server server-3.global"`, `msg=recovered part="server server-3.global"`
+				cluster := nomadtest.New(t, nomadtest.Servers(3))
+				conn := &connection{timeout: 9 * time.Second}
+				for _, agent := range cluster.Agents() {
+					conn.clients = append(conn.clients, agent.Client(nomad.WithRetries(0)))
+				}
+				var log buffer
+				e := newExporter(t.Context(), conn, 0, slog.New(slog.NewTextHandler(&log, nil)))
+				cluster.Agent("server-3").Stop()
+				e.scrape(conn.timeout)
+				require.Contains(t, log.String(), failed)
+
+				hide(t, cluster)
+				e.scrape(conn.timeout)
+				cluster.Agent("server-1").Start()
+				cluster.Agent("server-2").Start()
+				e.scrape(conn.timeout)
+				assert.NotContains(t, log.String(), recovered)
+				assert.Equal(t, 1, strings.Count(log.String(), failed), log.String())
+
+				cluster.Agent("server-3").Start()
+				e.scrape(conn.timeout)
+				e.scrape(conn.timeout)
+				assert.Equal(t, 1, strings.Count(log.String(), recovered), log.String())
+				assert.Equal(t, strings.Count(log.String(), "msg=failed"), strings.Count(log.String(), "msg=recovered"), log.String())
+			})
+		})
+	}
+}
+
+// TestEachPartRecovers lets each part of a survey fail once.
+func TestEachPartRecovers(t *testing.T) {
+	for endpoint, part := range map[string]string{
+		"members":                       "members",
+		"health":                        `"server server-1.global"`,
+		"self":                          `"stats server-1.global"`,
+		"/v1/operator/autopilot/health": `"autopilot global"`,
+		"/v1/nodes":                     `"nodes global"`,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t).Agent("server-1")
+			conn := &connection{timeout: 9 * time.Second, clients: []*nomad.Client{agent.Client(nomad.WithRetries(0))}}
+			var log buffer
+			e := newExporter(t.Context(), conn, 0, slog.New(slog.NewTextHandler(&log, nil)))
+			fault := agent.Inject(nomadtest.Status(400, "broken"), nomadtest.On(endpoint))
+			e.scrape(conn.timeout)
+			require.Contains(t, log.String(), "msg=failed part="+part)
+			require.NotContains(t, log.String(), "recovered")
+			fault.Remove()
+			e.scrape(conn.timeout)
+			assert.Contains(t, log.String(), "msg=recovered part="+part)
+		})
+	}
 }

@@ -39,6 +39,10 @@ type metrics struct {
 	// samples maps the name of a metric to its lines in Prometheus's text format.
 	samples  map[string][]string
 	failures map[surveyPart]error
+
+	// succeeded holds the parts that were seen to work. A part that could not be checked, such as a
+	// server when no agent lists the members, is neither here nor in failures.
+	succeeded map[surveyPart]bool
 }
 
 // add adds a sample to a metric. The labels are given as alternating names and values.
@@ -87,7 +91,7 @@ func (m *metrics) render() []byte {
 // collectMetrics surveys the cluster within a timeout. Each stage of the survey gets only a share of
 // that time, so that a hung server does not use up the time for everything else.
 func collectMetrics(ctx context.Context, conn *connection, timeout time.Duration) *metrics {
-	m := &metrics{samples: map[string][]string{}, failures: map[surveyPart]error{}}
+	m := &metrics{samples: map[string][]string{}, failures: map[surveyPart]error{}, succeeded: map[surveyPart]bool{}}
 	cluster, err := conn.look(ctx,
 		survey.WithSelf(),
 		survey.WithHealth(),
@@ -100,6 +104,7 @@ func collectMetrics(ctx context.Context, conn *connection, timeout time.Duration
 		m.failures[surveyPart{kind: partMembers}] = err
 		return m
 	}
+	m.succeeded[surveyPart{kind: partMembers}] = true
 	report := cluster.Report
 	m.addMembers(slices.DeleteFunc(slices.Clone(report.Members), func(member nomad.Member) bool {
 		return !conn.covers(member.Region())
@@ -167,6 +172,7 @@ func (m *metrics) addRegion(region *survey.Region, report *survey.Report) {
 	switch {
 	case region.FailureTolerance != nil:
 		m.add("nomad_region_failure_tolerance", float64(*region.FailureTolerance), "region", region.Name)
+		m.succeeded[surveyPart{partAutopilot, region.Name}] = true
 	case region.HasLeader != survey.No:
 		err := errors.Join(region.Problems...)
 		if err == nil {
@@ -224,8 +230,12 @@ func (m *metrics) addResponses(region *survey.Region, server survey.RegionServer
 		m.failures[surveyPart{partServer, name}] = errors.New(whyUnreachable(server))
 	case response.Err != nil && response.Health != nil && listedMembers:
 		m.failures[surveyPart{partStats, name}] = response.Err
+		m.succeeded[surveyPart{partServer, name}] = true
 	case response.Err != nil:
 		m.failures[surveyPart{partServer, name}] = response.Err
+	default:
+		m.succeeded[surveyPart{partServer, name}] = true
+		m.succeeded[surveyPart{partStats, name}] = true
 	}
 
 	if response.Self == nil {
@@ -250,6 +260,7 @@ func (m *metrics) addNodes(ctx context.Context, cluster *survey.Cluster) {
 		switch {
 		case errs[i] == nil:
 			m.add("nomad_region_nodes_down", float64(counts[i]), "region", region.Name)
+			m.succeeded[surveyPart{partNodes, region.Name}] = true
 		case region.HasLeader == survey.Yes:
 			// Without a leader the error is to be expected, and nomad_region_leaders shows its cause.
 			m.failures[surveyPart{partNodes, region.Name}] = errs[i]
