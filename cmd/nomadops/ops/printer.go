@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"maps"
@@ -46,6 +47,17 @@ func newPrinter(prog *program, json bool) *printer {
 }
 
 func (p *printer) isTerminal() bool { return p.width > 0 }
+
+// interruption returns the context's error if a signal or a failed write has ended the subcommand.
+// It returns nil if the reader of a pipe has gone, because a reader such as head has seen enough.
+func (p *printer) interruption(ctx context.Context) error {
+	// The context is read first, because a closed pipe is recorded before it ends the context.
+	err := ctx.Err()
+	if p.stdout.isClosed.Load() || p.stderr.isClosed.Load() {
+		return nil
+	}
+	return err
+}
 
 // note prints a line to standard error, after the name of the program.
 func (p *printer) note(format string, args ...any) {
