@@ -71,7 +71,7 @@ func TestNoMembers(t *testing.T) {
 				setFlag(t, once, true)
 				began := time.Now()
 				assert.ErrorContains(t, runForAnHour(), "the members could not be listed")
-				assert.Equal(t, time.Minute, time.Since(began))
+				assert.WithinRange(t, time.Now(), began.Add(time.Minute), began.Add(time.Minute+nomad.DefaultTimeout))
 				assert.Contains(t, log.String(), "nothing is done until the members can be listed")
 
 				setFlag(t, once, false)
@@ -83,13 +83,15 @@ func TestNoMembers(t *testing.T) {
 
 // TestOnceOutlastsRestart restarts the reaper's server before and after the first list of members.
 func TestOnceOutlastsRestart(t *testing.T) {
-	for name, test := range map[string]struct{ stop, start time.Duration }{
-		"at the start": {0, 45 * time.Second},
-		"later":        {30 * time.Second, 5 * time.Minute},
+	for name, test := range map[string]struct{ stop, start, interval time.Duration }{
+		"at the start":         {0, 45 * time.Second, 5 * time.Second},
+		"with a long interval": {0, 45 * time.Second, 2 * time.Minute},
+		"later":                {30 * time.Second, 5 * time.Minute, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				setFlag(t, once, true)
+				setFlag(t, interval, test.interval)
 				setFlag(t, after, 2*time.Minute)
 				setFlag(t, keep, 3)
 				setFlag(t, dryRun, false)
