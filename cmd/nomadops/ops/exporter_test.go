@@ -378,3 +378,27 @@ func TestEachPartRecovers(t *testing.T) {
 		})
 	}
 }
+
+// TestFailureAfterLeaving has a dead server that is marked as left, and later returns with another fault.
+func TestFailureAfterLeaving(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		conn := &connection{timeout: 9 * time.Second}
+		for _, agent := range cluster.Agents() {
+			conn.clients = append(conn.clients, agent.Client(nomad.WithRetries(0)))
+		}
+		var log buffer
+		e := newExporter(t.Context(), conn, 0, slog.New(slog.NewTextHandler(&log, nil)))
+		server := cluster.Agent("server-3")
+		server.Stop()
+		e.scrape(conn.timeout)
+		require.Contains(t, log.String(), `msg=failed part="server server-3.global"`)
+		require.NoError(t, conn.clients[0].Agent.ForceLeave(t.Context(), server.MemberName()))
+		e.scrape(conn.timeout)
+
+		server.Inject(nomadtest.Status(400, "another fault"), nomadtest.On("health"))
+		server.Start()
+		e.scrape(conn.timeout)
+		matches(t, log.String(), `msg=failed part="server server-3.global" .*another fault`)
+	})
+}
