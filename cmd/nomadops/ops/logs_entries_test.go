@@ -232,3 +232,45 @@ func endlessStoredLog(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc
 		sleep(r.Context(), time.Second)
 	}
 }
+
+// TestInterruptedAfterSecondOutage has an agent that misses the merge, and then stops for good in the
+// middle of its stored log, after more entries than -n allows.
+func TestInterruptedAfterSecondOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.LogFile()).Agent("server-1")
+		agent.Inject(endlessStoredLog, nomadtest.On("monitor/export"))
+		agent.Stop()
+		got := follow(t, func() {
+			agent.Start()
+			time.Sleep(10 * time.Second)
+			agent.Stop()
+		}, "nomadops", "logs", "-agent", agent.URL(), "-since", "10m", "-n", "3")
+		require.Equal(t, 2, strings.Count(got.log, ": outage: "), got.log)
+		assert.Equal(t, 2, got.code)
+		assert.Empty(t, got.out)
+	})
+}
+
+// TestInterruptedWhileFillingGap interrupts -n while it reads the entries of an outage. The last one
+// that has arrived is still waiting for further lines, and must not be lost.
+func TestInterruptedWhileFillingGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.LogFile()).Agent("server-1")
+		time.Sleep(time.Hour)
+		agent.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+			fmt.Fprint(w, testkit.Frame(storedText(time.Hour, "agent: started")+storedText(0, "agent: entry 1")))
+			for ; r.Context().Err() == nil; sleep(r.Context(), time.Second) {
+				fmt.Fprint(w, "{}")
+				http.NewResponseController(w).Flush()
+			}
+		}, nomadtest.On("monitor/export"))
+		time.AfterFunc(5*time.Second, agent.Stop)
+		time.AfterFunc(10*time.Second, agent.Start)
+		ctx, interrupt := context.WithTimeout(t.Context(), 30*time.Second)
+		defer interrupt()
+		var out, log buffer
+		Run(ctx, "nomadops", []string{"logs", "-agent", agent.URL(), "-n", "5", "-grep", "entry"}, &out, &log)
+		require.Contains(t, log.String(), ": outage over")
+		assert.Equal(t, "1", entryNumbers(out.String()))
+	})
+}
