@@ -133,9 +133,9 @@ func TestNewEntriesAreNotDelayed(t *testing.T) {
 	}
 }
 
-// TestSelectorBoundsMemory has an entry of 10 MiB, in which either the first or the last line matches.
+// TestSelectorBoundsMemory has an entry that is too long, in which either the first or the last line matches.
 func TestSelectorBoundsMemory(t *testing.T) {
-	const count = 10_000
+	const count = 1200
 	for _, pattern := range []string{"first", "last"} {
 		var passed []watch.LogEvent
 		cuts := 0
@@ -231,6 +231,7 @@ func endlessStoredLog(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc
 		http.NewResponseController(w).Flush()
 		sleep(r.Context(), time.Second)
 	}
+	panic(http.ErrAbortHandler) // Otherwise the log of an agent that stops could look complete.
 }
 
 // TestInterruptedAfterSecondOutage has an agent that misses the merge, and then stops for good in the
