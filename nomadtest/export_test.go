@@ -12,6 +12,10 @@ func (a *Agent) Listeners() int {
 	return len(a.listeners)
 }
 
+// WaitForRequests waits until the agent has finished and logged all requests in progress. No request
+// may begin in the meantime.
+func (a *Agent) WaitForRequests() { a.handling.Wait() }
+
 // Elapse advances the agent's clock.
 func (a *Agent) Elapse(d time.Duration) {
 	mu.Lock()
