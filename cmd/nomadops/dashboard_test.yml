@@ -266,8 +266,9 @@ tests:
   # may be green. label_values would offer only the exporters within the dashboard's time range, so
   # the variables look back two weeks instead, as NomadExporterDown does.
   #
-  # The query of instance returns 1 for a current target and 0 for a former one, and sorts by that
-  # value. An exporter that has moved is therefore shown at its new address by default.
+  # The query of instance returns 1 for an exporter that responds and 0 for any other, and sorts by
+  # that value. By default, the dashboard therefore shows neither a stopped exporter that is still a
+  # target, nor the former address of one that has moved.
   - name: After an hour, one exporter of prod stops, the exporter of test is deregistered, and the exporter of dev moves to another port.
     interval: 1h
     input_series:
@@ -291,20 +292,20 @@ tests:
           - {labels: '{job="dev"}', value: 1}
           - {labels: '{job="prod"}', value: 1}
           - {labels: '{job="test"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="prod"} and on (instance) last_over_time(nomad_up{job="prod"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="prod"}[2w])))
+      - expr: sort_desc(group by (instance) (up{job="prod"} == 1 and on (instance) last_over_time(nomad_up{job="prod"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="prod"}[2w])))
         eval_time: 13d
         exp_samples:
-          - {labels: '{instance="10.0.0.1:9646"}', value: 1}
           - {labels: '{instance="[::1]:9646"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="test"} and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
+          - {labels: '{instance="10.0.0.1:9646"}', value: 0}
+      - expr: sort_desc(group by (instance) (up{job="test"} == 1 and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
         eval_time: 1h
         exp_samples:
           - {labels: '{instance="10.0.0.1:9646"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="test"} and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
+      - expr: sort_desc(group by (instance) (up{job="test"} == 1 and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
         eval_time: 13d
         exp_samples:
           - {labels: '{instance="10.0.0.1:9646"}', value: 0}
-      - expr: sort_desc(group by (instance) (up{job="dev"} and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
+      - expr: sort_desc(group by (instance) (up{job="dev"} == 1 and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
         eval_time: 2h
         exp_samples:
           - {labels: '{instance="dev:30000"}', value: 1}
@@ -316,7 +317,7 @@ tests:
         exp_samples:
           - {labels: '{job="dev"}', value: 1}
           - {labels: '{job="prod"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="dev"} and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
+      - expr: sort_desc(group by (instance) (up{job="dev"} == 1 and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
         eval_time: 14d2h
         exp_samples:
           - {labels: '{instance="dev:30000"}', value: 1}
