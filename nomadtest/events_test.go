@@ -326,6 +326,15 @@ func TestEventsFollowTheModel(t *testing.T) {
 	})
 }
 
+func TestCompressionOfEventsEndsWithVersion(t *testing.T) {
+	for version, want := range map[string]bool{"1.11.1": true, "1.11.2": false} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Version(version))
+			assert.Equal(t, want, isStreamCompressed(t, cluster.Client("server-1")), version)
+		})
+	}
+}
+
 func TestExpireToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Version("1.9.7"))

@@ -3,6 +3,7 @@ package agentconn_test
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"strings"
@@ -145,6 +146,19 @@ func TestTLSConfigWithClientName(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestVerifyPeerCertificateGetsAllCertificates has an agent that sends its authority's certificate too.
+func TestVerifyPeerCertificateGetsAllCertificates(t *testing.T) {
+	pki := testkit.NewPKI(t, "client.global.nomad")
+	authority, _ := pem.Decode(pki.CAPEM)
+	pki.Pair.Certificate = append(pki.Pair.Certificate, authority.Bytes)
+	calls := make(callbackLog, 100)
+	config := &tls.Config{ServerName: "client.global.nomad", RootCAs: pki.Pool, VerifyPeerCertificate: calls.verifyPeer(nil)}
+
+	observed, err := describeHandshake(t, serveCertificate(t, pki.Pair), config, calls)
+	require.NoError(t, err)
+	assert.Equal(t, "VerifyPeerCertificate with 2 sent and 2 verified, accepted with 2 verified", observed)
 }
 
 // errorClass describes which errors of this library and of package tls an error matches.

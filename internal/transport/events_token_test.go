@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,6 +65,17 @@ func silenceToken(token string) nomadtest.Fault {
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	}
+}
+
+// countLookups counts the lookups of tokens at an agent. They are probes, which Injection.Hits and
+// Agent.Requests leave out.
+func countLookups(agent *nomadtest.Agent) *atomic.Int32 {
+	count := new(atomic.Int32)
+	agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		count.Add(1)
+		next(w, r)
+	}, onOwnToken)
+	return count
 }
 
 // TestEventsWithOutdatedToken has a program that only opens its event stream, with a token that the
@@ -126,6 +138,46 @@ func TestEventsKeepValidToken(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestExpiredTokenReplacesNone has a token file whose new token has expired. Before Nomad 1.10.1,
+// the lookup of such a token succeeds.
+func TestExpiredTokenReplacesNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Version("1.9.7"))
+		old := cluster.AddToken("management")
+		path := testkit.WriteFile(t, old)
+		client := cluster.Client("server-1", nomad.WithTokenFile(path))
+		require.NoError(t, os.WriteFile(path, []byte(nomadtest.ExpiredToken), 0o600))
+		time.Sleep(time.Second) // The file is read again after a second.
+		cluster.RevokeToken(old)
+		streams := cluster.Agent("server-1").Inject(nomadtest.Status(403, "Permission denied"), onEventStream)
+		lookups := countLookups(cluster.Agent("server-1"))
+
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, client.Address()+"/v1/event/stream", nil)
+		require.NoError(t, err)
+		req.Header.Set("X-Nomad-Token", old)
+		res, err := client.HTTPClient().Do(req)
+		require.NoError(t, err)
+		res.Body.Close()
+		require.NotZero(t, lookups.Load())
+		assert.Equal(t, 1, streams.Hits(), "the request was sent again with the expired token")
+	})
+}
+
+// TestBrokenStreamNeedsNoTokenLookup has a stream that fails in a way that no token can cause.
+func TestBrokenStreamNeedsNoTokenLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.ACLs(), nomadtest.Version("1.11.3"))
+		old := cluster.AddToken("management")
+		client := withRenewedToken(t, cluster, old)
+		reset := cluster.Agent("server-1").Inject(nomadtest.Reset(), onEventStream, nomadtest.Times(1))
+		lookups := countLookups(cluster.Agent("server-1"))
+
+		require.NoError(t, openEventsWith(t, client, old))
+		require.Equal(t, 1, reset.Hits())
+		assert.Zero(t, lookups.Load())
+	})
 }
 
 // TestEventsFailOverDespiteTokenLookup has an agent that responds to probes, but neither begins the

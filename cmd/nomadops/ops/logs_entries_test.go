@@ -160,6 +160,12 @@ func TestSelectorBoundsMemory(t *testing.T) {
 		assert.Equal(t, "  | last", passed[len(passed)-1].Entry.Message)
 		assert.Equal(t, pattern == "first", len(passed) == count+2)
 		assert.Equal(t, pattern == "last", cuts == 1, "lines that are left out are reported")
+
+		cuts = 0
+		add(nomad.LogEntry{Level: nomad.LevelWarn, Message: pattern})
+		selector.flush()
+		assert.Equal(t, pattern, passed[len(passed)-1].Entry.Message)
+		assert.Zero(t, cuts, "the next entry is whole")
 	}
 }
 
