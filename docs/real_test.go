@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -91,14 +92,19 @@ func TestProgramsOnRealServers(t *testing.T) {
 			return memberStatuses(t, leader)[name] != nomad.StatusAlive
 		})
 
+		if memberStatuses(t, leader)[name] == nomad.StatusFailed { // Since Nomad 2.0, it stays failed.
+			require.NoError(t, leader.Agent.ForceLeave(t.Context(), name))
+		}
+		eventually(t, "all servers list "+name+" as left", func() bool {
+			return slices.Equal(r.statusesOf(t, name), slices.Repeat([]nomad.MemberStatus{nomad.StatusLeft}, 3))
+		})
+
+		r.makeFollowersIgnorePrune(t, leader, name)
 		output, err := remove.run(t, env, name)
 		require.NoError(t, err)
 		assert.Equal(t, "removed "+name+"\n", output)
-		assert.NotContains(t, memberStatuses(t, leader), name)
+		assert.Empty(t, r.statusesOf(t, name), "no server may list the name")
 		assert.NotContains(t, r.voters(t), name)
-		eventually(t, name+" is in no server's list of members", func() bool {
-			return len(r.statusesOf(t, name)) == 0
-		})
 		eventually(t, "the running servers are the only voters", func() bool {
 			return slices.Equal(r.voters(t), memberNames(r.running()))
 		})
@@ -244,12 +250,46 @@ func (r *realRegion) leader(t *testing.T) *realcluster.Agent {
 	return leader
 }
 
-func (r *realRegion) follower(t *testing.T) *realcluster.Agent {
+func (r *realRegion) follower(t *testing.T) *realcluster.Agent { return r.followers(t)[0] }
+
+func (r *realRegion) followers(t *testing.T) []*realcluster.Agent {
 	leader := r.leader(t)
-	followers := slices.DeleteFunc(r.running(), func(server *realcluster.Agent) bool {
+	return slices.DeleteFunc(r.running(), func(server *realcluster.Agent) bool {
 		return server == leader
 	})
-	return followers[0]
+}
+
+// makeFollowersIgnorePrune makes two followers ignore the leader's next prune of a member that has
+// left. Each join exchanges their lists, which raises that member's Lamport time, and Serf drops a
+// prune that is not newer. On any cluster, the periodic exchanges can do the same within minutes.
+//
+// Gossip lets the leader's clock catch up within half a second, so after the first three joins more
+// follow in the background until the leader has dropped the member.
+func (r *realRegion) makeFollowersIgnorePrune(t *testing.T, leader *nomad.Client, name string) {
+	followers := r.followers(t)
+	follower, err := followers[0].Client()
+	require.NoError(t, err)
+	t.Cleanup(func() { follower.Close() })
+	join := func() error {
+		_, err := follower.Agent.Join(t.Context(), fmt.Sprint(followers[1].IP, ":", realcluster.SerfPort))
+		return err
+	}
+	isListed := func() bool {
+		members, err := leader.Agent.Members(t.Context())
+		return err == nil && slices.ContainsFunc(members.Members, func(m nomad.Member) bool { return m.Name == name })
+	}
+	for range 3 {
+		require.NoError(t, join())
+	}
+	var background sync.WaitGroup
+	t.Cleanup(background.Wait)
+	background.Go(func() {
+		for isListed() {
+			if err := join(); err != nil {
+				return
+			}
+		}
+	})
 }
 
 // statusesOf returns the status of a member according to each running server that lists it.

@@ -2,13 +2,16 @@ package docs
 
 import (
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -45,7 +48,8 @@ func TestRemoveDeadServer(t *testing.T) {
 		for _, name := range []string{"server-4.global", "server-5.global"} {
 			output, err := remove.run(t, env, name)
 			require.NoError(t, err)
-			assert.Equal(t, "removed "+name+"\n", output)
+			assert.Regexp(t, `\A.* server-2.global may still list `+name+`: .*\n`+
+				`.* server-3.global may still list `+name+`: .*\nremoved `+name+`\n\z`, output)
 		}
 		assert.Equal(t, map[string]nomad.MemberStatus{
 			"server-1.global": nomad.StatusAlive,
@@ -116,4 +120,100 @@ func TestRemoveDeadServer(t *testing.T) {
 		require.Error(t, err)
 		assert.Contains(t, output, address+" is still a Raft peer")
 	})
+}
+
+// TestRemoveAtFollowers has followers that ignore the leader's prune of server-5. In each case,
+// server-4 lists it as failed, and the case decides what server-2 does.
+func TestRemoveAtFollowers(t *testing.T) {
+	skipIfShort(t)
+	const name = "server-5.global"
+	source := removeProgram(t).replace(t, "survey.Run(ctx, client)", "survey.Run(ctx, client, "+addressFromTag+")")
+	remove := buildProgram(t, source)
+
+	for description, test := range map[string]struct {
+		status     nomad.MemberStatus
+		isReplaced bool
+		refuses    string // the endpoint at which server-2 refuses the token
+		warning    string
+	}{
+		"left":                 {status: nomad.StatusLeft},
+		"alive":                {status: nomad.StatusAlive, warning: "it is listed as alive there"},
+		"leaving":              {status: nomad.StatusLeaving, warning: "it is listed as leaving there"},
+		"replaced":             {status: nomad.StatusLeft, isReplaced: true, warning: "server-3.global has its ID or address"},
+		"the list is refused":  {status: nomad.StatusLeft, refuses: "members", warning: "it is not accepting requests yet"},
+		"the prune is refused": {status: nomad.StatusLeft, refuses: "force-leave", warning: "Permission denied"},
+	} {
+		t.Run(description, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(5), nomadtest.Servers(1, nomadtest.Region("eu")))
+			require.True(t, cluster.Agent("server-1").TakeLead())
+			cluster.AddServer("down").Stop()
+			tagAddresses(cluster)
+			self, err := cluster.Client("server-5").Agent.Self(t.Context())
+			require.NoError(t, err)
+			cluster.Agent("server-5").Stop()
+
+			dead := self.Member
+			dead.Status = nomad.StatusFailed
+			cluster.Agent("server-4").Inject(testkit.KeepMember(dead))
+			cluster.Agent("server-6").Inject(testkit.KeepMember(dead))
+			follower := cluster.Agent("server-2")
+			if test.refuses != "" {
+				follower.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On(test.refuses))
+			}
+			dead.Status = test.status
+			if test.isReplaced {
+				dead.Tags = maps.Clone(dead.Tags)
+				dead.Tags["id"] = cluster.Agent("server-3").ServerID()
+			}
+			follower.Inject(testkit.KeepMember(dead))
+
+			env := []string{"NOMAD_ADDR=" + cluster.URL("server-1")}
+			if test.status == nomad.StatusAlive {
+				env = []string{"NOMAD_ADDR=" + follower.URL()} // The survey then has the dead server as alive.
+			}
+			output, err := remove.run(t, env, name)
+			require.NoError(t, err)
+			if test.warning == "" {
+				assert.Equal(t, "removed "+name+"\n", output)
+				assert.Equal(t, []string{"server-1", "server-2", "server-4"}, pruners(cluster))
+			} else {
+				assert.Regexp(t, `\A.* server-2.global may still list `+name+`: .*`+test.warning+`.*\nremoved `+name+`\n\z`, output)
+				assert.Equal(t, []string{"server-1", "server-4"}, pruners(cluster))
+			}
+			assert.NotContains(t, memberStatuses(t, cluster.Client("server-4")), name)
+
+			output, err = remove.run(t, env, name)
+			require.Error(t, err)
+			assert.Contains(t, output, "has no member named")
+		})
+	}
+
+	t.Run("Raft keeps the server", func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		leader := cluster.Agent("server-1")
+		require.True(t, leader.TakeLead())
+		tagAddresses(cluster)
+		dead := cluster.Agent("server-5")
+		dead.Stop()
+		cluster.Agent("server-2").Inject(testkit.KeepMember(nomad.Member{Name: name, Status: nomad.StatusLeft}))
+		leader.Inject(nomadtest.Status(200, fmt.Sprintf("[%q]", dead.RPCAddr())), nomadtest.On("/v1/status/peers"))
+
+		impatient := buildProgram(t, source.replace(t, "time.Sleep(time.Second)", "time.Sleep(time.Millisecond)"))
+		output, err := impatient.run(t, []string{"NOMAD_ADDR=" + leader.URL()}, name)
+		require.Error(t, err)
+		assert.Contains(t, output, "is still a Raft peer")
+		assert.Equal(t, []string{"server-1"}, pruners(cluster))
+	})
+}
+
+// pruners returns the names of the servers that have accepted a call of ForceLeave.
+func pruners(cluster *nomadtest.Cluster) []string {
+	var names []string
+	isAccepted := func(r nomadtest.Request) bool { return r.Path == "/v1/agent/force-leave" && r.Status == 200 }
+	for _, agent := range cluster.Agents() {
+		if slices.ContainsFunc(agent.Requests(), isAccepted) {
+			names = append(names, agent.Name())
+		}
+	}
+	return names
 }
