@@ -61,7 +61,7 @@ func TestEventsOfDeletedNamespaces(t *testing.T) {
 
 				deleteAndRestart(t, server, r, isDeleted)
 				server.Start()
-				assert.ErrorContains(t, r.expect(t, "outage_over gap")[1].Err, "a namespace was deleted")
+				assert.ErrorContains(t, r.expect(t, "outage_over gap")[1].Err, "a namespace of the previous stream is no longer listed")
 
 				// The deletion is reported only once.
 				server.Stop()

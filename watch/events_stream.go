@@ -191,7 +191,7 @@ func (s *eventSource) explainSilence(ctx context.Context, err error) error {
 	if s.probe(ctx, &nomad.Request{Path: namespacesPath}) != nil {
 		return classify(fmt.Errorf("the event stream cannot be opened: %w", err), nomad.ErrUnavailable)
 	}
-	const text = "the event stream has not begun, although the agent responds: the token may not read these topics, or a proxy buffers the stream"
+	const text = "the event stream has not begun, although the agent responds: the token may not read these topics or namespaces, or a proxy buffers the stream"
 	return classify(errors.New(text), nomad.ErrStreamStalled, nomad.ErrPermissionDenied)
 }
 

@@ -1,5 +1,8 @@
 // Jobtable is a controller that keeps a table of all jobs up to date, and prints each row that changes. It lists the jobs, follows
 // their events, and lists them again whenever events may be missing.
+//
+// The token needs the ACL capabilities read-job and list-jobs in every namespace. Nomad silently leaves
+// the namespaces where it lacks list-jobs out of the list, so their jobs look removed.
 package main
 
 import (
