@@ -266,9 +266,9 @@ tests:
   # may be green. label_values would offer only the exporters within the dashboard's time range, so
   # the variables look back two weeks instead, as NomadExporterDown does.
   #
-  # The query of instance returns 1 for an exporter that responds and 0 for any other, and sorts by
-  # that value. By default, the dashboard therefore shows neither a stopped exporter that is still a
-  # target, nor the former address of one that has moved.
+  # The query of instance returns 2 for an exporter that responds, 1 for a stopped one that is still a
+  # target, and 0 for a former target, and sorts by that value. An exporter that works is therefore
+  # shown by default, and one that has moved is shown at its new address even while it is stopped.
   - name: After an hour, one exporter of prod stops, the exporter of test is deregistered, and the exporter of dev moves to another port.
     interval: 1h
     input_series:
@@ -292,23 +292,23 @@ tests:
           - {labels: '{job="dev"}', value: 1}
           - {labels: '{job="prod"}', value: 1}
           - {labels: '{job="test"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="prod"} == 1 and on (instance) last_over_time(nomad_up{job="prod"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="prod"}[2w])))
+      - expr: sort_desc(1 + max by (instance) (up{job="prod"} and on (instance) last_over_time(nomad_up{job="prod"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="prod"}[2w])))
         eval_time: 13d
         exp_samples:
-          - {labels: '{instance="[::1]:9646"}', value: 1}
-          - {labels: '{instance="10.0.0.1:9646"}', value: 0}
-      - expr: sort_desc(group by (instance) (up{job="test"} == 1 and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
+          - {labels: '{instance="[::1]:9646"}', value: 2}
+          - {labels: '{instance="10.0.0.1:9646"}', value: 1}
+      - expr: sort_desc(1 + max by (instance) (up{job="test"} and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
         eval_time: 1h
         exp_samples:
-          - {labels: '{instance="10.0.0.1:9646"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="test"} == 1 and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
+          - {labels: '{instance="10.0.0.1:9646"}', value: 2}
+      - expr: sort_desc(1 + max by (instance) (up{job="test"} and on (instance) last_over_time(nomad_up{job="test"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="test"}[2w])))
         eval_time: 13d
         exp_samples:
           - {labels: '{instance="10.0.0.1:9646"}', value: 0}
-      - expr: sort_desc(group by (instance) (up{job="dev"} == 1 and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
+      - expr: sort_desc(1 + max by (instance) (up{job="dev"} and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
         eval_time: 2h
         exp_samples:
-          - {labels: '{instance="dev:30000"}', value: 1}
+          - {labels: '{instance="dev:30000"}', value: 2}
           - {labels: '{instance="dev:20000"}', value: 0}
 
       # After two weeks, only the running exporters are offered.
@@ -317,7 +317,7 @@ tests:
         exp_samples:
           - {labels: '{job="dev"}', value: 1}
           - {labels: '{job="prod"}', value: 1}
-      - expr: sort_desc(group by (instance) (up{job="dev"} == 1 and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
+      - expr: sort_desc(1 + max by (instance) (up{job="dev"} and on (instance) last_over_time(nomad_up{job="dev"}[2w])) or 0 * group by (instance) (last_over_time(nomad_up{job="dev"}[2w])))
         eval_time: 14d2h
         exp_samples:
-          - {labels: '{instance="dev:30000"}', value: 1}
+          - {labels: '{instance="dev:30000"}', value: 2}
