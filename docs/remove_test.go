@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/http"
 	"slices"
 	"testing"
 
@@ -122,8 +123,8 @@ func TestRemoveDeadServer(t *testing.T) {
 	})
 }
 
-// TestRemoveAtFollowers has followers that ignore the leader's prune of server-5. In each case,
-// server-4 lists it as failed, and the case decides what server-2 does.
+// TestRemoveAtFollowers has followers that ignore the leader's prune of server-5. In each row
+// of the table, server-4 lists it as failed, and the row decides what server-2 does.
 func TestRemoveAtFollowers(t *testing.T) {
 	skipIfShort(t)
 	const name = "server-5.global"
@@ -187,6 +188,43 @@ func TestRemoveAtFollowers(t *testing.T) {
 			assert.Contains(t, output, "has no member named")
 		})
 	}
+
+	t.Run("a follower responds but is listed as failed", func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		require.True(t, cluster.Agent("server-1").TakeLead())
+		tagAddresses(cluster)
+		cluster.Agent("server-5").Stop()
+		self, err := cluster.Client("server-4").Agent.Self(t.Context())
+		require.NoError(t, err)
+		self.Member.Status = nomad.StatusFailed
+		cluster.Agent("server-2").Inject(testkit.KeepMember(self.Member))
+		cluster.Agent("server-4").Inject(testkit.KeepMember(nomad.Member{Name: name, Status: nomad.StatusLeft}))
+
+		_, err = remove.run(t, []string{"NOMAD_ADDR=" + cluster.URL("server-2")}, name)
+		require.NoError(t, err)
+		assert.Equal(t, []string{"server-1", "server-4"}, pruners(cluster))
+	})
+
+	t.Run("the server comes back", func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		leader := cluster.Agent("server-1")
+		require.True(t, leader.TakeLead())
+		tagAddresses(cluster)
+		dead := cluster.Agent("server-5")
+		dead.Stop()
+		cluster.Agent("server-2").Inject(testkit.KeepMember(nomad.Member{Name: name, Status: nomad.StatusLeft}))
+		// The request for the peers is the last one before the program turns to the followers.
+		leader.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			dead.Start()
+			nomadtest.Status(200, fmt.Sprintf("[%q]", leader.RPCAddr()))(w, r, next)
+		}, nomadtest.On("/v1/status/peers"))
+
+		output, err := remove.run(t, []string{"NOMAD_ADDR=" + leader.URL()}, name)
+		require.NoError(t, err)
+		assert.Contains(t, output, "server-2.global may still list "+name+": "+name+" has rejoined")
+		assert.Equal(t, []string{"server-1"}, pruners(cluster))
+		assert.Equal(t, nomad.StatusAlive, memberStatuses(t, leader.Client())[name])
+	})
 
 	t.Run("Raft keeps the server", func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(5))
