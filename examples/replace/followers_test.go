@@ -18,6 +18,8 @@ import (
 	"github.com/nomad-go/nomad/survey"
 )
 
+const replaceTimeout = 5 * time.Minute
+
 // fiveServers is a region that server-1 leads, and in which server-7 is about to replace server-5.
 // server-6 is in another region.
 type fiveServers struct {
@@ -67,7 +69,7 @@ func (f *fiveServers) pruners() []string {
 }
 
 func (f *fiveServers) replace(t *testing.T, stop func()) error {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), replaceTimeout)
 	defer cancel()
 	addresses := survey.WithAddress(func(m nomad.Member) string {
 		if m.Name == f.unreachable {
@@ -136,6 +138,35 @@ func TestFollowerIsNotAsked(t *testing.T) {
 		}))
 		assert.Regexp(t, "server-2.global may still list server-5.global: .*its address is unknown", f.logged.String())
 		assert.NotContains(t, f.logged.String(), "server-3.global", "a server that is down needs no warning")
+	})
+}
+
+func TestFollowersOfUnreachableLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFiveServers(t)
+		f.unreachable = "server-1.global"
+		require.NoError(t, f.replace(t, func() {
+			f.old.Stop()
+			f.Agent("server-2").Inject(testkit.KeepMember(f.oldAs(t, nomad.StatusLeft)))
+		}))
+		assert.Equal(t, []string{"server-2", "server-7"}, f.pruners())
+		assert.Contains(t, f.logged.String(), "the leader's HTTP API cannot be reached")
+		assert.NotContains(t, f.logged.String(), "may still list", "the leader needs no second warning")
+	})
+}
+
+func TestContextEndsAtFollower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFiveServers(t)
+		deadline := time.Now().Add(replaceTimeout)
+		err := f.replace(t, func() {
+			time.Sleep(time.Until(deadline) - 10*time.Second)
+			f.old.Stop()
+			f.Agent("server-2").Inject(nomadtest.Stall(), nomadtest.On("force-leave"))
+			f.Agent("server-2").Inject(testkit.KeepMember(f.oldAs(t, nomad.StatusLeft)))
+		})
+		require.Equal(t, []string{"server-1", "server-2"}, f.pruners())
+		assert.ErrorIs(t, err, context.DeadlineExceeded)
 	})
 }
 
