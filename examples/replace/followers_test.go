@@ -18,8 +18,6 @@ import (
 	"github.com/nomad-go/nomad/survey"
 )
 
-const replaceTimeout = 5 * time.Minute
-
 // fiveServers is a region that server-1 leads, and in which server-7 is about to replace server-5.
 // server-6 is in another region.
 type fiveServers struct {
@@ -29,12 +27,16 @@ type fiveServers struct {
 
 	// unreachable is the full name of a server whose HTTP address the program cannot find out.
 	unreachable string
+
+	// timeout limits the program's run. Tests in which it keeps waiting lower it, to save CPU time.
+	timeout time.Duration
 }
 
 func newFiveServers(t *testing.T) *fiveServers {
 	cluster := nomadtest.New(t, nomadtest.Servers(5), nomadtest.Servers(1, nomadtest.Region("eu")))
 	require.True(t, cluster.Agent("server-1").TakeLead())
 	f := &fiveServers{Cluster: cluster, old: cluster.Agent("server-5"), added: cluster.AddServer("server-7", nomadtest.Unjoined())}
+	f.timeout = 5 * time.Minute
 	output := log.Writer()
 	t.Cleanup(func() { log.SetOutput(output) })
 	log.SetOutput(&f.logged)
@@ -69,7 +71,7 @@ func (f *fiveServers) pruners() []string {
 }
 
 func (f *fiveServers) replace(t *testing.T, stop func()) error {
-	ctx, cancel := context.WithTimeout(t.Context(), replaceTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), f.timeout)
 	defer cancel()
 	addresses := survey.WithAddress(func(m nomad.Member) string {
 		if m.Name == f.unreachable {
@@ -158,7 +160,7 @@ func TestFollowersOfUnreachableLeader(t *testing.T) {
 func TestContextEndsAtFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFiveServers(t)
-		deadline := time.Now().Add(replaceTimeout)
+		deadline := time.Now().Add(f.timeout)
 		err := f.replace(t, func() {
 			time.Sleep(time.Until(deadline) - 10*time.Second)
 			f.old.Stop()
@@ -180,6 +182,7 @@ func TestNoEarlyPruneAtFollower(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFiveServers(t)
+				f.timeout = 30 * time.Second
 				prepare(t, f)
 				err := f.replace(t, func() { f.Agent("server-2").Inject(testkit.KeepMember(f.oldAs(t, nomad.StatusFailed))) })
 				assert.ErrorIs(t, err, context.DeadlineExceeded)
@@ -204,6 +207,7 @@ func TestUnsafePruneAtFollower(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFiveServers(t)
+				f.timeout = 30 * time.Second
 				err := f.replace(t, func() {
 					f.old.Stop()
 					kept := f.oldAs(t, test.status)
