@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"log"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,6 +29,9 @@ type fiveServers struct {
 
 	// unreachable is the full name of a server whose HTTP address the program cannot find out.
 	unreachable string
+
+	// token is the ACL token that the program sends, if any.
+	token string
 
 	// timeout limits the program's run. Tests in which it keeps waiting lower it, to save CPU time.
 	timeout time.Duration
@@ -79,7 +84,8 @@ func (f *fiveServers) replace(t *testing.T, stop func()) error {
 		}
 		return f.URL(m.Name)
 	})
-	return replace(ctx, f.Client("server-1"), f.old.MemberName(), f.added.URL(), f.added.SerfAddr(), stop, addresses)
+	client := f.Client("server-1", nomad.WithToken(f.token))
+	return replace(ctx, client, f.old.MemberName(), f.added.URL(), f.added.SerfAddr(), stop, addresses)
 }
 
 func TestFollowersIgnorePrune(t *testing.T) {
@@ -140,6 +146,26 @@ func TestFollowerIsNotAsked(t *testing.T) {
 		}))
 		assert.Regexp(t, "server-2.global may still list server-5.global: .*its address is unknown", f.logged.String())
 		assert.NotContains(t, f.logged.String(), "server-3.global", "a server that is down needs no warning")
+	})
+}
+
+// TestWebServerAtFollowersAddress has another program at a follower's address, which must not get the token.
+func TestWebServerAtFollowersAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFiveServers(t)
+		f.token = nomadtest.ManagementToken
+		var gotToken atomic.Bool
+		require.NoError(t, f.replace(t, func() {
+			f.old.Stop()
+			f.Agent("server-2").Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+				if r.Header.Get("X-Nomad-Token") != "" {
+					gotToken.Store(true)
+				}
+				http.NotFound(w, r)
+			})
+		}))
+		assert.Regexp(t, "server-2.global may still list server-5.global: .*not from a Nomad agent", f.logged.String())
+		assert.False(t, gotToken.Load(), "the web server got the token")
 	})
 }
 
@@ -222,4 +248,22 @@ func TestUnsafePruneAtFollower(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestReplacementAtFollowerEndsAttempts checks that the program does not try again, because a later
+// attempt would prune the old name if the replacement happened to be down.
+func TestReplacementAtFollowerEndsAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFiveServers(t)
+		f.timeout = 30 * time.Second
+		err := f.replace(t, func() {
+			f.old.Stop()
+			kept := f.oldAs(t, nomad.StatusLeft)
+			kept.Tags["id"] = f.added.ServerID()
+			f.Agent("server-2").Inject(testkit.KeepMember(kept))
+		})
+		assert.ErrorContains(t, err, "at server-2.global: ")
+		assert.ErrorIs(t, err, errUnsafeRemoval)
+		assert.NotErrorIs(t, err, context.DeadlineExceeded)
+	})
 }
