@@ -96,6 +96,8 @@ func TestHelpKeepsWarnings(t *testing.T) {
 		"profile": {"needs agent:write and agent:read, and also node:read"},
 		"rotate-key": {
 			"needs agent:write and node:read. It is sent to every server",
+			"Run it on one host only",
+			"cannot notice one that is resumed at the same time",
 			"always rotates the key in all regions",
 			"It can overlook a server",
 			"Before you start a server that has missed a rotation",
