@@ -61,6 +61,9 @@ func TestSignal(t *testing.T) {
 			assert.NoError(t, err)
 			cmd.Wait() // Its error only repeats the exit code.
 			assert.Equal(t, test.exitCode, cmd.ProcessState.ExitCode(), string(rest))
+			if test.exitCode != 0 {
+				assert.Contains(t, string(rest), context.Canceled.Error(), "the signal must be the reason")
+			}
 		})
 	}
 }
