@@ -97,7 +97,7 @@ func TestHelpKeepsWarnings(t *testing.T) {
 		"rotate-key": {
 			"needs agent:write and node:read. It is sent to every server",
 			"Run it on one host only",
-			"cannot notice one that is resumed at the same time",
+			"cannot notice a rotation that is resumed at the same time",
 			"always rotates the key in all regions",
 			"It can overlook a server",
 			"Before you start a server that has missed a rotation",
