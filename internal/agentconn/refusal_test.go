@@ -131,9 +131,7 @@ func (c openConn) Close() error {
 // newPool returns a Pool that connects to agents in memory. No connection may be left open at the end of the test.
 func newPool(t *testing.T, maxConns int) *agentconn.Pool {
 	var open atomic.Int32
-	dial := memnet.DialContext(func(_ context.Context, network, _ string) (net.Conn, error) {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
-	})
+	dial := memnet.DialContext(nil)
 	pool := agentconn.New(&http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)
 		if err != nil {

@@ -88,13 +88,14 @@ func (l *Listener) Close() error {
 func (l *Listener) Addr() net.Addr { return l.addr }
 
 // DialContext returns a function that connects to the listeners of this network, and with next to
-// all other addresses. Clients use it as soon as something listens here.
+// all other addresses. If next is nil, it refuses those connections. Clients use it as soon as
+// something listens here.
 func DialContext(next agentconn.Dial) agentconn.Dial {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		l, known := hosts[address]
-		if !known {
+		if !known && next != nil {
 			mu.Unlock()
 			defer mu.Lock()
 			return next(ctx, network, address)

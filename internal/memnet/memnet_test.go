@@ -94,6 +94,16 @@ func TestAddresses(t *testing.T) {
 	require.ErrorIs(t, err, errNext)
 }
 
+// TestDialWithoutNext dials an address that has been released, as a probe can when its test has ended.
+func TestDialWithoutNext(t *testing.T) {
+	l, err := Listen("tcp", address)
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	Release(address)
+	_, err = DialContext(nil)(t.Context(), "tcp", address)
+	assert.ErrorIs(t, err, syscall.ECONNREFUSED)
+}
+
 func TestDataArrivesInOrderAlsoAfterClose(t *testing.T) {
 	inBubble(t, func(t *testing.T, client, server net.Conn) {
 		sent := bytes.Repeat([]byte("0123456789abcdef#"), 20_000)

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -134,11 +133,7 @@ var (
 
 // plainTransport returns an http.Transport that connects only to agents in memory.
 func plainTransport() *http.Transport {
-	// A probe can still dial when its test has ended, and the agents have released their addresses.
-	refuse := func(_ context.Context, network, _ string) (net.Conn, error) {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
-	}
-	return &http.Transport{DialContext: memnet.DialContext(refuse)}
+	return &http.Transport{DialContext: memnet.DialContext(nil)}
 }
 
 // http2Transport is like plainTransport, but speaks HTTP/2 without TLS.
