@@ -29,6 +29,15 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
+// reaperCommand returns a command that runs the reaper at server-1, for two minutes at most.
+func reaperCommand(t *testing.T, cluster *nomadtest.Cluster, args ...string) *exec.Cmd {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	t.Cleanup(cancel)
+	cmd := exec.CommandContext(ctx, os.Args[0], args...)
+	cmd.Env = append(os.Environ(), "REAPER_TEST_PROGRAM=1", "NOMAD_ADDR="+cluster.URL("server-1"))
+	return cmd
+}
+
 // TestSignal interrupts a reaper that has seen a failed server, and waits for the time of -after.
 func TestSignal(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(5))
@@ -44,10 +53,7 @@ func TestSignal(t *testing.T) {
 		"SIGTERM":            {nil, syscall.SIGTERM, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-			defer cancel()
-			cmd := exec.CommandContext(ctx, os.Args[0], test.args...)
-			cmd.Env = append(os.Environ(), "REAPER_TEST_PROGRAM=1", "NOMAD_ADDR="+cluster.URL("server-1"))
+			cmd := reaperCommand(t, cluster, test.args...)
 			stdout, err := cmd.StdoutPipe()
 			require.NoError(t, err)
 			require.NoError(t, cmd.Start())
@@ -66,4 +72,12 @@ func TestSignal(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestErrorWithoutSignal checks that a reaper without -once fails if an error ends its watch. It
+// uses an interval that package watch rejects, because failed requests do not end a watch.
+func TestErrorWithoutSignal(t *testing.T) {
+	out, err := reaperCommand(t, nomadtest.New(t), "-interval", "1us").Output()
+	assert.EqualError(t, err, "exit status 1")
+	assert.Contains(t, string(out), "watch.Members: Interval")
 }

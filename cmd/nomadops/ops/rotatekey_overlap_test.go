@@ -36,6 +36,23 @@ func newKeyFile(t *testing.T) (nomad.Secret, string) {
 	return nomad.NewSecret(key), path
 }
 
+// installOnTwoServers installs a random key in a cluster of three while server-3 is down, and returns
+// that key. A rotation can call it through beforeKeyList, so it never ends the test.
+func installOnTwoServers(t *testing.T, cluster *nomadtest.Cluster) nomad.Secret {
+	t.Helper()
+	key := nomad.NewSecret(randomGossipKey())
+	agent := cluster.Client("server-2").Agent
+	cluster.Agent("server-3").Stop()
+	_, err := agent.InstallKey(t.Context(), key)
+	assert.NoError(t, err)
+	cluster.Agent("server-3").Start()
+	if keyring, err := agent.ListKeys(t.Context()); assert.NoError(t, err) {
+		assert.Equal(t, 3, keyring.NumNodes)
+		assert.Equal(t, 2, keyring.Keys[key])
+	}
+	return key
+}
+
 // TestRotationStopsForAnother runs a second rotation at another server before each step of the first,
 // and then follows the advice.
 func TestRotationStopsForAnother(t *testing.T) {
@@ -77,6 +94,23 @@ func TestRotationStopsForAnother(t *testing.T) {
 	}
 }
 
+// TestRotationStopsForKeyOnSomeServers has another run whose key has not reached every server yet.
+func TestRotationStopsForKeyOnSomeServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.GossipKey(randomGossipKey()))
+		agent := cluster.Agent("server-1")
+		var otherKey nomad.Secret
+		beforeKeyList(agent, 2, func() { otherKey = installOnTwoServers(t, cluster) })
+
+		key, keyFile := newKeyFile(t)
+		got := run(t, agent, "rotate-key", "-key-file", keyFile)
+		assert.Equal(t, 1, got.code, got.out)
+		matches(t, got.out, `^install +failed +another rotation is running, `+
+			`and has installed the key `+fingerprint(otherKey)+`$`)
+		assert.NotContains(t, gossipKeys(t, agent), key)
+	})
+}
+
 // TestRotationsWithTheSameKey runs a whole rotation before each step of another with the same key.
 func TestRotationsWithTheSameKey(t *testing.T) {
 	for i, step := range []string{"install", "verify", "use", "verify", "remove"} {
@@ -110,5 +144,19 @@ func TestRotationWithLeftoverKeys(t *testing.T) {
 		got := run(t, agent, "rotate-key", "-out", filepath.Join(t.TempDir(), "key"))
 		assert.Zero(t, got.code, got.out)
 		matches(t, got.out, `^remove +done +keys removed: 3$`)
+	})
+}
+
+// TestRotationWithLeftoverKeyOnSomeServers has the key of an earlier rotation that missed a server.
+func TestRotationWithLeftoverKeyOnSomeServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.GossipKey(randomGossipKey()))
+		agent := cluster.Agent("server-1")
+		installOnTwoServers(t, cluster)
+
+		key, keyFile := newKeyFile(t)
+		got := run(t, agent, "rotate-key", "-key-file", keyFile)
+		assert.Zero(t, got.code, got.out)
+		assert.Equal(t, []nomad.Secret{key}, gossipKeys(t, agent))
 	})
 }
