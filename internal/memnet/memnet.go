@@ -3,7 +3,7 @@
 // socket.
 //
 // Addresses look like the ones of the real network. The dialer of DialContext connects to what listens here
-// under an address, and passes all others on.
+// under an address, and passes all others on or refuses them.
 package memnet
 
 import (
