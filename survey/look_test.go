@@ -49,6 +49,11 @@ var nowhere = survey.WithAddress(func(nomad.Member) string { return refusingAddr
 var refusingAddress string
 
 func TestMain(m *testing.M) {
+	// A look resolves the name of an agent that has failed, also if its context has just ended. The
+	// resolver creates channels on first use. If that happened in a bubble of package synctest, every
+	// later lookup outside that bubble would crash.
+	net.LookupHost("localhost")
+
 	// The local port of an open connection belongs to this process, and nothing listens on it.
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
