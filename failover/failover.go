@@ -51,6 +51,10 @@ import (
 // alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
 // is the first address.
 //
+// A write fails with [nomad.ErrRedirect] if a redirect would turn it into a GET, unless
+// config.HttpClient has a CheckRedirect. If a gateway redirects from http to https, use the https
+// address.
+//
 // A probe can continue, and be logged, for 4 s after [api.Client.Close].
 //
 // Calls have no timeout, so give them a context. As an exception, the renewal of a lock times out

@@ -1,0 +1,156 @@
+package failover_test
+
+import (
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-go/nomad"
+)
+
+// startRedirector starts a gateway that redirects every request to the same path at target, and
+// returns its address. If compresses is set, the page that comes with the redirect is compressed.
+func startRedirector(t *testing.T, target string, status int, compresses bool) string {
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Location", target+r.URL.RequestURI())
+		page := io.Writer(w)
+		if compresses {
+			w.Header().Set("Content-Encoding", "gzip")
+			z := gzip.NewWriter(w)
+			defer z.Close()
+			page = z
+		}
+		w.WriteHeader(status)
+		io.WriteString(page, "<html>moved</html>")
+	}))
+	t.Cleanup(gateway.Close)
+	return gateway.URL
+}
+
+// deleteToken makes a write that expects no response, so the official client takes any 200 for its
+// success.
+func deleteToken(client *api.Client) error {
+	_, err := client.ACLTokens().Delete("accessor", nil)
+	return err
+}
+
+func TestRedirectDoesNotTurnWriteIntoGet(t *testing.T) {
+	writes := map[string]func(*api.Client) error{
+		http.MethodDelete: deleteToken,
+		http.MethodPut: func(client *api.Client) error {
+			_, err := client.Raw().Write("/v1/acl/token/accessor", "body", nil, nil)
+			return err
+		},
+	}
+	configs := map[string]func(address string) *api.Config{
+		"one address": func(address string) *api.Config { return &api.Config{Address: address} },
+		"a list": func(address string) *api.Config {
+			return &api.Config{Address: address + "," + deadAddress(t)}
+		},
+		"an HTTP client": func(address string) *api.Config {
+			return &api.Config{Address: address, HttpClient: new(http.Client)}
+		},
+	}
+	for _, status := range []int{http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther} {
+		for _, compresses := range []bool{false, true} {
+			for name, config := range configs {
+				t.Run(fmt.Sprintf("%d, compressed %t, %s", status, compresses, name), func(t *testing.T) {
+					a := startAgent(t)
+					client := newClient(t, config(startRedirector(t, a.URL, status, compresses)))
+					for method, write := range writes {
+						err := write(client)
+						want := "it would turn the " + method + " into a GET"
+						if !errors.Is(err, nomad.ErrRedirect) || !strings.Contains(err.Error(), want) {
+							t.Fatalf("%s: error = %v; want ErrRedirect with %q", method, err, want)
+						}
+						// A gateway can also redirect after Nomad has applied the write.
+						if !errors.Is(nomad.Classify(err), nomad.ErrOutcomeUnknown) {
+							t.Errorf("%s: Classify(%v) is not ErrOutcomeUnknown", method, err)
+						}
+					}
+					if r := a.last("/accessor"); r != nil {
+						t.Errorf("the agent got a %s; want no request", r.Method)
+					}
+					listJobs(t, client) // A read still follows the redirect.
+				})
+			}
+		}
+	}
+}
+
+func TestRedirectAfterRedirectDoesNotTurnWriteIntoGet(t *testing.T) {
+	second := startRedirector(t, startAgent(t).URL, http.StatusFound, false)
+	first := startRedirector(t, second, http.StatusTemporaryRedirect, false)
+	if err := deleteToken(newClient(t, &api.Config{Address: first})); !errors.Is(err, nomad.ErrRedirect) {
+		t.Errorf("error = %v; want ErrRedirect", err)
+	}
+}
+
+func TestWriteFollowsRedirectThatKeepsMethod(t *testing.T) {
+	for _, status := range []int{http.StatusTemporaryRedirect, http.StatusPermanentRedirect} {
+		a := startAgent(t)
+		client := newClient(t, &api.Config{Address: startRedirector(t, a.URL, status, false)})
+		if err := deleteToken(client); err != nil {
+			t.Fatalf("%d: %v", status, err)
+		}
+		if r := a.last("/accessor"); r == nil || r.Method != http.MethodDelete {
+			t.Errorf("%d: the agent got %v; want a DELETE", status, r)
+		}
+	}
+}
+
+func TestOwnCheckRedirectDecides(t *testing.T) {
+	a := startAgent(t)
+	followAll := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return nil }}
+	address := startRedirector(t, a.URL, http.StatusFound, false)
+	if err := deleteToken(newClient(t, &api.Config{Address: address, HttpClient: followAll})); err != nil {
+		t.Fatal(err)
+	}
+	if r := a.last("/accessor"); r == nil || r.Method != http.MethodGet {
+		t.Errorf("the agent got %v; want a GET", r)
+	}
+}
+
+func TestRedirectLoopEndsAsWithOfficialClient(t *testing.T) {
+	var requests atomic.Int32
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// The loop ends by itself, so that a client without a limit fails the test and does not hang.
+		if requests.Add(1) < 100 {
+			http.Redirect(w, r, r.URL.Path, http.StatusFound)
+		}
+	}))
+	defer gateway.Close()
+	call := func(client *api.Client) string {
+		requests.Store(0)
+		_, _, err := client.Jobs().List(nil)
+		return fmt.Sprintf("%d requests: %v", requests.Load(), err)
+	}
+	official, err := api.NewClient(&api.Config{Address: gateway.URL})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := call(newClient(t, &api.Config{Address: gateway.URL})), call(official); got != want {
+		t.Errorf("\n got %s\nwant %s", got, want)
+	}
+}
+
+// The manual says which tokens a read takes along when it is redirected to another host.
+func TestTokenAfterRedirect(t *testing.T) {
+	for _, inConfig := range []string{"", "from-config"} {
+		other := startAgent(t)
+		address := startRedirector(t, other.URL, http.StatusFound, false)
+		config := &api.Config{Address: address, SecretID: inConfig}
+		listJobs(t, newClient(t, config, nomad.WithToken("from-option")))
+		if got := other.last("/v1/jobs").Header.Get("X-Nomad-Token"); got != inConfig {
+			t.Errorf("the other host got the token %q; want %q", got, inConfig)
+		}
+	}
+}
