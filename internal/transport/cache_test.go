@@ -1,0 +1,110 @@
+package transport_test
+
+import (
+	"net/http"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// TestCacheControl checks which requests forbid a cache, such as Squid, to answer in place of the
+// agent.
+func TestCacheControl(t *testing.T) {
+	const noCache = "no-cache, no-store"
+	health := func(t *testing.T, client *nomad.Client) error {
+		return errorOf(client.Agent.Health(t.Context()))
+	}
+	do := func(req nomad.Request) func(*testing.T, *nomad.Client) error {
+		return func(t *testing.T, client *nomad.Client) error {
+			return errorOf(client.Do(t.Context(), &req, nil))
+		}
+	}
+	for name, test := range map[string]struct {
+		opts []nomad.Option
+		call func(*testing.T, *nomad.Client) error
+		want []string
+	}{
+		"a method": {call: health, want: []string{noCache}},
+		"Do":       {call: do(nomad.Request{Path: "/v1/nodes"}), want: []string{noCache}},
+		"a stream": {
+			call: func(t *testing.T, client *nomad.Client) error {
+				log, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+				if err != nil {
+					return err
+				}
+				return log.Close()
+			},
+			want: []string{noCache},
+		},
+		"a write": {call: do(nomad.Request{Method: http.MethodPut, Path: "/v1/agent/force-leave",
+			Query: map[string][]string{"node": {"old.global"}}})},
+		"the header of the Client": {
+			opts: []nomad.Option{nomad.WithHeader("cache-control", "max-age=5")},
+			call: health,
+			want: []string{"max-age=5"},
+		},
+		"the header of a Request": {
+			call: do(nomad.Request{Path: "/v1/nodes", Header: http.Header{"cache-control": {"max-age=5"}}}),
+			want: []string{"max-age=5"},
+		},
+		"an external client": {
+			call: func(_ *testing.T, client *nomad.Client) error {
+				res, err := client.HTTPClient().Get(client.Address() + "/v1/nodes")
+				if err != nil {
+					return err
+				}
+				return res.Body.Close()
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				agent := nomadtest.New(t).Agent("server-1")
+				require.NoError(t, test.call(t, agent.Client(test.opts...)))
+				requests := agent.Requests()
+				require.Len(t, requests, 1)
+				assert.Equal(t, test.want, requests[0].Header["Cache-Control"])
+			})
+		})
+	}
+}
+
+// TestCacheControlOfProbes uses an external client, whose own requests have no such header. A probe
+// that a cache answers would keep the Client at a dead agent.
+func TestCacheControlOfProbes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		var mu sync.Mutex
+		var values []string
+		record := func(next http.RoundTripper) http.RoundTripper {
+			return roundTripFunc(func(req *http.Request) (*http.Response, error) {
+				if nomad.IsProbe(req) {
+					mu.Lock()
+					values = append(values, req.Header.Get("Cache-Control"))
+					mu.Unlock()
+				}
+				return next.RoundTrip(req)
+			})
+		}
+		client := testkit.NewClient(t, nomad.WithTransport(record),
+			nomad.WithAddresses(cluster.URL("server-1"), cluster.URL("server-2"), cluster.URL("server-3")))
+		cluster.Agent("server-1").Stop()
+		res, err := client.HTTPClient().Get(client.Address() + "/v1/nodes")
+		require.NoError(t, err)
+		require.NoError(t, res.Body.Close())
+
+		mu.Lock()
+		defer mu.Unlock()
+		require.NotEmpty(t, values)
+		for _, value := range values {
+			assert.Equal(t, "no-cache, no-store", value)
+		}
+	})
+}
