@@ -458,3 +458,17 @@ func TestStreamErrorsNameRequestOnce(t *testing.T) {
 		})
 	}
 }
+
+// TestSecretInPlaceOfFrame has a proxy repeat the token in a text that is too long for the error. The
+// token is at each position at which the cut would leave a part of it.
+func TestSecretInPlaceOfFrame(t *testing.T) {
+	const token = "0f5e1b7c-3a9d-4c62-8e41-7b2d9a6c5f03"
+	for shown := 4; shown < len(token); shown++ {
+		text := strings.Repeat("x", 200-shown) + token + " is unknown"
+		client := testkit.NewClient(t, testkit.WithResponse(http.StatusOK, text), nomad.WithToken(token))
+		_, err := client.Agent.Monitor(t.Context(), nomad.MonitorOptions{})
+		require.ErrorIs(t, err, nomad.ErrInvalidResponse)
+		require.ErrorContains(t, err, "in place of a frame")
+		assert.NotContains(t, err.Error(), token[:4])
+	}
+}
