@@ -1,0 +1,157 @@
+package nomadtest_test
+
+import (
+	"context"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// A prober is a Client that its test does not close, like the one of failover.NewClient.
+type prober struct {
+	*nomad.Client
+	running atomic.Int32 // the number of probes that have begun and not ended
+}
+
+// newProber returns a prober that calls before at the beginning of each probe, unless it is nil.
+func newProber(t *testing.T, before func(*http.Request), opts ...nomad.Option) *prober {
+	p := new(prober)
+	count := func(next http.RoundTripper) http.RoundTripper {
+		return testkit.RoundTripper(func(req *http.Request) (*http.Response, error) {
+			if nomad.IsProbe(req) {
+				p.running.Add(1)
+				defer p.running.Add(-1)
+				if before != nil {
+					before(req)
+				}
+			}
+			return next.RoundTrip(req)
+		})
+	}
+	var err error
+	p.Client, err = nomad.NewClient(append(opts, nomad.WithTransport(count))...)
+	require.NoError(t, err)
+	return p
+}
+
+// leaveProbeRunning makes a call, and returns as soon as the Client has a probe that is blocked.
+// The call has ended by then.
+func (p *prober) leaveProbeRunning(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var call sync.WaitGroup
+	call.Go(func() { p.Agent.Members(ctx) })
+	for range 1000 {
+		synctest.Wait()
+		if p.running.Load() > 0 {
+			break
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	cancel()
+	call.Wait()
+	synctest.Wait()
+	require.Positive(t, p.running.Load())
+}
+
+// twoServers returns the option for the addresses of a cluster's first two servers.
+func twoServers(cluster *nomadtest.Cluster) nomad.Option {
+	return nomad.WithAddresses(cluster.URL("server-1"), cluster.URL("server-2"))
+}
+
+// hang blocks a probe until it times out, or until its Client is closed.
+func hang(probe *http.Request) { <-probe.Context().Done() }
+
+// cleanupTime runs test in a bubble, and returns the simulated time that its cleanup has taken.
+// synctest panics if a probe is still waiting after that.
+func cleanupTime(t *testing.T, test func(*testing.T)) (took time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		var ended time.Time
+		t.Cleanup(func() { took = time.Since(ended) })
+		test(t)
+		ended = time.Now()
+	})
+	return took
+}
+
+func TestCleanupWaitsForProbes(t *testing.T) {
+	// The probe pauses before it dials again, so the end of the agent does not wake it. The same
+	// happens to a probe whose TLS handshake is cut off by the end of the test.
+	t.Run("at a full agent", func(t *testing.T) {
+		took := cleanupTime(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			cluster.Agent("server-1").Inject(testkit.RefuseConnection)
+			newProber(t, nil, twoServers(cluster)).leaveProbeRunning(t)
+		})
+		assert.Positive(t, took)
+		assert.Less(t, took, time.Second)
+	})
+	t.Run("over a socket", func(t *testing.T) {
+		took := cleanupTime(t, func(t *testing.T) {
+			agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1, nomadtest.Socket())).Agent("client-1")
+			agent.Inject(nomadtest.Status(500, "No cluster leader"))
+			newProber(t, hang, nomad.WithAddress("unix://"+filepath.ToSlash(agent.SocketPath())),
+				nomad.WithToken(nomadtest.ManagementToken)).leaveProbeRunning(t)
+		})
+		assert.Positive(t, took)
+	})
+	t.Run("after Close", func(t *testing.T) {
+		took := cleanupTime(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			defer cluster.Close()
+			newProber(t, hang, twoServers(cluster)).leaveProbeRunning(t)
+		})
+		assert.Positive(t, took)
+	})
+}
+
+// TestCleanupTakesNoTime has probes that need no wait. If time passed, the timers and workers of a
+// test would run after its agents have stopped.
+func TestCleanupTakesNoTime(t *testing.T) {
+	t.Run("a probe that ends with its connection", func(t *testing.T) {
+		assert.Zero(t, cleanupTime(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			cluster.Agent("server-1").Inject(nomadtest.Stall())
+			newProber(t, nil, twoServers(cluster)).leaveProbeRunning(t)
+		}))
+	})
+	t.Run("the probe of a closed Client", func(t *testing.T) {
+		assert.Zero(t, cleanupTime(t, func(t *testing.T) {
+			release := make(chan struct{})
+			t.Cleanup(func() { close(release) })
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			client := newProber(t, func(*http.Request) { <-release }, twoServers(cluster))
+			defer client.Close()
+			client.leaveProbeRunning(t)
+		}))
+	})
+	t.Run("a probe of another cluster", func(t *testing.T) {
+		assert.Zero(t, cleanupTime(t, func(t *testing.T) {
+			client := newProber(t, hang, twoServers(nomadtest.New(t, nomadtest.Servers(3))))
+			t.Cleanup(func() { client.Close() })
+			nomadtest.New(t) // Its cleanup runs first, while the Client is still open.
+			client.leaveProbeRunning(t)
+		}))
+	})
+}
+
+// TestCleanupGivesUpOnProbe has a wrapper that holds a probe until a later cleanup releases it.
+func TestCleanupGivesUpOnProbe(t *testing.T) {
+	took := cleanupTime(t, func(t *testing.T) {
+		release := make(chan struct{})
+		t.Cleanup(func() { close(release) })
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		newProber(t, func(*http.Request) { <-release }, twoServers(cluster)).leaveProbeRunning(t)
+	})
+	assert.Equal(t, 10*time.Second, took)
+}
