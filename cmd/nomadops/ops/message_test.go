@@ -91,7 +91,8 @@ func TestFailedRequests(t *testing.T) {
 		assert.Zero(t, runAs(t, "nomadops", append([]string{"status", "-address", agent.URL() + ","}, all...)...).code, "a comma at the end")
 
 		page := agent.Inject(nomadtest.Status(401, "<html><title>401 Authorization Required</title></html>"))
-		says(`a proxy refused the request \(401 Unauthorized\); check the user and password in NOMAD_HTTP_AUTH=user:password or in the address`, all...)
+		says(`a proxy refused the request \(401 Unauthorized\); check the user and password in NOMAD_HTTP_AUTH=user:password or in the address, `+
+			`or the proxy's token in -header`, all...)
 		page.Remove()
 		page = agent.Inject(nomadtest.Status(403, "<html>denied</html>"))
 		says(`a proxy refused the request \(403 Forbidden\); if it needs a header, use -header`, all...)
