@@ -105,6 +105,14 @@ func TestCleanupWaitsForProbes(t *testing.T) {
 		})
 		assert.Positive(t, took)
 	})
+	t.Run("with addresses of two clusters", func(t *testing.T) {
+		took := cleanupTime(t, func(t *testing.T) {
+			older := nomadtest.New(t).Agent("server-1")
+			newer := nomadtest.New(t).Agent("server-1")
+			newProber(t, hang, nomad.WithAddresses(older.URL(), newer.URL())).leaveProbeRunning(t)
+		})
+		assert.Positive(t, took)
+	})
 	t.Run("after Close", func(t *testing.T) {
 		took := cleanupTime(t, func(t *testing.T) {
 			cluster := nomadtest.New(t, nomadtest.Servers(3))
@@ -121,8 +129,19 @@ func TestCleanupTakesNoTime(t *testing.T) {
 	t.Run("a probe that ends with its connection", func(t *testing.T) {
 		assert.Zero(t, cleanupTime(t, func(t *testing.T) {
 			cluster := nomadtest.New(t, nomadtest.Servers(3))
-			cluster.Agent("server-1").Inject(nomadtest.Stall())
-			newProber(t, nil, twoServers(cluster)).leaveProbeRunning(t)
+			// This fault does not end when the agent stops, but only after the probe has ended.
+			held, release := context.WithCancel(context.Background())
+			cluster.Agent("server-1").Inject(func(http.ResponseWriter, *http.Request, http.HandlerFunc) { <-held.Done() })
+			releaseAtEnd := func(probe *http.Request) { context.AfterFunc(probe.Context(), release) }
+			newProber(t, releaseAtEnd, twoServers(cluster)).leaveProbeRunning(t)
+		}))
+	})
+	t.Run("a probe that ends with a later cleanup", func(t *testing.T) {
+		assert.Zero(t, cleanupTime(t, func(t *testing.T) {
+			older := nomadtest.New(t).Agent("server-1")
+			newer := nomadtest.New(t).Agent("server-1")
+			older.Inject(nomadtest.Stall())
+			newProber(t, nil, nomad.WithAddresses(older.URL(), newer.URL())).leaveProbeRunning(t)
 		}))
 	})
 	t.Run("the probe of a closed Client", func(t *testing.T) {
@@ -135,9 +154,10 @@ func TestCleanupTakesNoTime(t *testing.T) {
 			client.leaveProbeRunning(t)
 		}))
 	})
-	t.Run("a probe of another cluster", func(t *testing.T) {
+	t.Run("a probe for other addresses", func(t *testing.T) {
 		assert.Zero(t, cleanupTime(t, func(t *testing.T) {
-			client := newProber(t, hang, twoServers(nomadtest.New(t, nomadtest.Servers(3))))
+			client := newProber(t, hang, nomad.WithAddresses("192.0.2.1:4646", "192.0.2.2:4646"),
+				testkit.WithResponse(http.StatusServiceUnavailable, ""))
 			t.Cleanup(func() { client.Close() })
 			nomadtest.New(t) // Its cleanup runs first, while the Client is still open.
 			client.leaveProbeRunning(t)
