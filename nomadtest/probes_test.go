@@ -3,7 +3,6 @@ package nomadtest_test
 import (
 	"context"
 	"net/http"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -100,8 +99,9 @@ func TestCleanupWaitsForProbes(t *testing.T) {
 		took := cleanupTime(t, func(t *testing.T) {
 			agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1, nomadtest.Socket())).Agent("client-1")
 			agent.Inject(nomadtest.Status(500, "No cluster leader"))
-			newProber(t, hang, nomad.WithAddress("unix://"+filepath.ToSlash(agent.SocketPath())),
+			newProber(t, hang, nomad.WithAddress("unix://"+agent.SocketPath()),
 				nomad.WithToken(nomadtest.ManagementToken)).leaveProbeRunning(t)
+			require.NotEmpty(t, agent.Requests())
 		})
 		assert.Positive(t, took)
 	})
