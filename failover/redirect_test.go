@@ -107,6 +107,34 @@ func TestWriteFollowsRedirectThatKeepsMethod(t *testing.T) {
 	}
 }
 
+// Package http takes an empty Method for a GET. It fills that in after a 302, but not after a 307.
+func TestEmptyMethodFollowsRedirect(t *testing.T) {
+	type withDo interface {
+		Do(*http.Request) (*http.Response, error)
+	}
+	for _, status := range []int{http.StatusFound, http.StatusTemporaryRedirect} {
+		a := startAgent(t)
+		address := startRedirector(t, a.URL, status, false)
+		raw, ok := any(newClient(t, &api.Config{Address: address}).Raw()).(withDo)
+		if !ok {
+			t.Skip("this version of the official client has no Raw.Do")
+		}
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, address+"/v1/jobs", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		req.Method = ""
+		res, err := raw.Do(req)
+		if err != nil {
+			t.Fatalf("%d: %v", status, err)
+		}
+		res.Body.Close()
+		if r := a.last("/v1/jobs"); r == nil || r.Method != http.MethodGet {
+			t.Errorf("%d: the agent got %v; want a GET", status, r)
+		}
+	}
+}
+
 func TestOwnCheckRedirectDecides(t *testing.T) {
 	a := startAgent(t)
 	followAll := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return nil }}

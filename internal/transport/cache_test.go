@@ -54,6 +54,14 @@ func TestCacheControl(t *testing.T) {
 			call: do(nomad.Request{Path: "/v1/nodes", Header: http.Header{"cache-control": {"max-age=5"}}}),
 			want: []string{"max-age=5"},
 		},
+		"an empty list in a Request": {
+			call: do(nomad.Request{Path: "/v1/nodes", Header: http.Header{"Cache-Control": {}}}),
+		},
+		"an empty value for the Client": {
+			opts: []nomad.Option{nomad.WithHeader("Cache-Control", "")},
+			call: health,
+			want: []string{noCache},
+		},
 		"an external client": {
 			call: func(_ *testing.T, client *nomad.Client) error {
 				res, err := client.HTTPClient().Get(client.Address() + "/v1/nodes")
