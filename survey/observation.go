@@ -3,7 +3,6 @@ package survey
 import (
 	"crypto/x509"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -85,15 +84,14 @@ func (obs observation) hasName(m nomad.Member) bool {
 // gossip address.
 func (obs observation) isFrom(m nomad.Member) bool { return obs.hasName(m) && obs.gossipsAt(m) }
 
-// hasOtherSelf reports whether the response to Self came from a client agent, or from a server that has
-// another name than m. A real server's name includes its region. A fake agent in a program's tests may
-// send a short name or none, which does not count.
+// hasOtherSelf reports whether the response to Self came from a client agent, or from a server that
+// has another name than m.
 func (obs observation) hasOtherSelf(m nomad.Member) bool {
 	if obs.self == nil {
 		return false
 	}
 	own := obs.self.Member
-	return own.Status == nomad.StatusNone || strings.Contains(own.Name, ".") && own.Name != m.Name
+	return own.Status == nomad.StatusNone || own.Name != m.Name
 }
 
 // isAtOwnAddress reports whether the responses came from the server m, at an address that is unlikely
