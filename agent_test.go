@@ -241,12 +241,6 @@ func TestPastedNames(t *testing.T) {
 	}
 }
 
-// TestFormerNames checks that programs written with them still work.
-func TestFormerNames(t *testing.T) {
-	assert.Equal(t, "2.0.5", nomad.Member{Tags: map[string]string{"build": "2.0.5"}}.Build())
-	assert.Equal(t, nomad.RemoveFromMembers(), nomad.Prune())
-}
-
 // TestZeroValues prints services that have no Client.
 func TestZeroValues(t *testing.T) {
 	assert.Equal(t, "nomad.Agent() nomad.Status()", fmt.Sprint(nomad.Agent{}, nomad.Status{}))

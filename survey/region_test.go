@@ -59,6 +59,26 @@ func reporting(cluster *nomadtest.Cluster, update func(n int, l *leader)) {
 	}
 }
 
+// regionsByReport returns the named regions, or all regions, as their leaders report them. It asks
+// no server at its own address.
+func regionsByReport(t *testing.T, client *nomad.Client, names ...string) ([]*survey.Region, error) {
+	noServer := survey.WithServers(func(nomad.Member) bool { return false })
+	cluster, err := survey.Look(t.Context(), []*nomad.Client{client}, survey.WithRegions(names...), noServer)
+	if err != nil {
+		return nil, err
+	}
+	return cluster.Regions, nil
+}
+
+// mayStopByReport returns the result of Region.MayStop for a region of regionsByReport.
+func mayStopByReport(t *testing.T, client *nomad.Client, region string) error {
+	regions, err := regionsByReport(t, client, region)
+	if err != nil {
+		return err
+	}
+	return regions[0].MayStop()
+}
+
 // TestMayStop has everything in which one more server cannot be stopped, though gossip or the leader calls all well.
 func TestMayStop(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -174,7 +194,7 @@ func TestMayStop(t *testing.T) {
 				if test.change != nil {
 					test.change(cluster)
 				}
-				err := survey.MayStop(t.Context(), cluster.Client("server-1"), "global")
+				err := mayStopByReport(t, cluster.Client("server-1"), "global")
 				if test.want == "" {
 					assert.NoError(t, err)
 				} else {
@@ -236,7 +256,7 @@ func TestUnresponsiveServerHasNotMoved(t *testing.T) {
 // TestFewerServersThanExpected asks a server that started after others were lost, and never heard of them.
 func TestFewerServersThanExpected(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(2, nomadtest.Expect(5)))
-	assert.EqualError(t, survey.MayStop(t.Context(), cluster.Client("server-1"), "global"),
+	assert.EqualError(t, mayStopByReport(t, cluster.Client("server-1"), "global"),
 		"region global: it has 2 of the 5 servers that bootstrap_expect asks for; region global: no cluster leader")
 }
 
@@ -249,7 +269,7 @@ func TestFewerServersOnPurpose(t *testing.T) {
 			cluster.Agent(name).Leave()
 			require.NoError(t, client.Agent.ForceLeave(t.Context(), name+".global", nomad.RemoveFromMembers()))
 		}
-		assert.NoError(t, survey.MayStop(t.Context(), client, "global"))
+		assert.NoError(t, mayStopByReport(t, client, "global"))
 	})
 }
 
@@ -258,25 +278,25 @@ func TestRegionsWithoutToken(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.ACLs())
 	client := cluster.Client("server-1")
 	denied := nomadtest.Status(403, "Permission denied")
-	regions, err := survey.Regions(t.Context(), client)
+	regions, err := regionsByReport(t, client)
 	require.NoError(t, err)
 	assert.NoError(t, regions[1].MayStop())
 	assert.Equal(t, "[eu: server-4 leads, 0 more can fail safely global: server-1 leads, 1 more can fail safely]", fmt.Sprint(regions))
 
 	reader := cluster.Client("server-1", nomad.WithToken(nomadtest.NodeReadToken))
-	err = survey.MayStop(t.Context(), reader, "global")
+	err = mayStopByReport(t, reader, "global")
 	assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
 	assert.ErrorContains(t, err, "the ACL token lacks operator:read")
 
 	cluster.Agent("server-4").Inject(denied, nomadtest.On("/v1/operator/", "/v1/acl/"))
-	regions, err = survey.Regions(t.Context(), cluster.Client("server-4"), "eu")
+	regions, err = regionsByReport(t, cluster.Client("server-4"), "eu")
 	require.NoError(t, err)
 	require.Len(t, regions, 1)
 	assert.Equal(t, "server-4.eu", regions[0].Leader)
 	assert.Nil(t, regions[0].FailureTolerance)
 	assert.ErrorContains(t, regions[0].MayStop(), "region eu: it does not know the ACL token")
 
-	err = survey.MayStop(t.Context(), client, "mars")
+	err = mayStopByReport(t, client, "mars")
 	assert.ErrorIs(t, err, nomad.ErrNotFound)
 	assert.ErrorContains(t, err, `unknown region "mars"; known regions: eu, global`)
 }
@@ -291,7 +311,7 @@ func TestWorkloadIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agent := nomadtest.New(t, nomadtest.ACLs()).Agent("server-1")
 		agent.Inject(nomadtest.Status(404, "ACL token not found"), nomadtest.On("/v1/acl/token/self"))
-		err := survey.MayStop(t.Context(), agent.Client(nomad.WithToken(nomadtest.NodeReadToken)), "global")
+		err := mayStopByReport(t, agent.Client(nomad.WithToken(nomadtest.NodeReadToken)), "global")
 		assert.ErrorContains(t, err, "the ACL token lacks operator:read")
 	})
 }
@@ -303,7 +323,7 @@ func TestNewLeader(t *testing.T) {
 		const empty = `{"Healthy":false,"FailureTolerance":0,"Leader":"","Voters":null,"Servers":null}`
 		for _, name := range []string{"server-2", "client-1"} {
 			cluster.Agent(name).Inject(nomadtest.Status(429, empty), nomadtest.On("/v1/operator/autopilot/health"))
-			assert.EqualError(t, survey.MayStop(t.Context(), cluster.Client(name), "global"), "region global: a leader was just elected, and has no health report yet")
+			assert.EqualError(t, mayStopByReport(t, cluster.Client(name), "global"), "region global: a leader was just elected, and has no health report yet")
 		}
 	})
 }
@@ -315,7 +335,7 @@ func TestMayStopWithSlowAgent(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
 			agent.Inject(nomadtest.Delay(delay))
-			err := survey.MayStop(t.Context(), agent.Client(), "global")
+			err := mayStopByReport(t, agent.Client(), "global")
 			assert.ErrorIs(t, err, nomad.ErrUnavailable, "with a delay of %v", delay)
 			assert.ErrorIs(t, err, context.DeadlineExceeded, "with a delay of %v", delay)
 		})

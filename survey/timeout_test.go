@@ -144,7 +144,7 @@ func TestTimeoutOfReportAtFullAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
 		time.AfterFunc(450*time.Millisecond, func() { agent.Inject(testkit.RefuseConnection) })
-		err := survey.MayStop(t.Context(), agent.Client(), "global")
+		err := mayStopByReport(t, agent.Client(), "global")
 		assertOwnTimeout(t, err)
 		assert.ErrorIs(t, err, nomad.ErrTooManyRequests)
 	})
