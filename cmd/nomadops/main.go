@@ -2,6 +2,6 @@
 // say, which server differs. Run it with -h for its subcommands.
 package main
 
-import "github.com/nomad-go/nomad/cmd/nomadops/ops"
+import "github.com/nomad-go/nomad/cmd/nomadops/internal/ops"
 
-func main() { ops.Main("nomadops") }
+func main() { ops.Main() }
