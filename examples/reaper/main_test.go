@@ -24,7 +24,6 @@ func TestReaper(t *testing.T) {
 		log     string
 	}{
 		"what stays failed leaves": {nil, func(c *nomadtest.Cluster) { c.Agent("server-5").Stop() }, nomad.StatusLeft, `msg="forced to leave" server=server-5.global`},
-		"it is not pruned":         {func() { flag.Set("prune", "true") }, func(c *nomadtest.Cluster) { c.Agent("server-5").Stop() }, nomad.StatusLeft, "forced to leave"},
 		"what recovers stays": {nil, func(c *nomadtest.Cluster) {
 			for range 10 {
 				c.Agent("server-5").Stop()

@@ -49,9 +49,8 @@ func newBundleCommand(prog *program) *cli.Command {
 func (opts *bundleOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.string(&opts.outputPath, "o", "",
 		"the new `file` to write, or - for standard output\n(default nomad-debug-<time>.tar.gz)")
-	f.list(&opts.serverIDs, serverIDFlag, "the `names` of servers, or leader, all or none", "all")
-	f.list(&opts.nodeIDs, nodeIDFlag, "the names or `IDs` of client nodes, the beginnings of IDs, or all")
-	f.bool(new(bool), "direct", "deprecated: agents are always contacted directly if they respond")
+	f.list(&opts.serverIDs, "server-id", "the `names` of servers, or leader, all or none", "all")
+	f.list(&opts.nodeIDs, "node-id", "the names or `IDs` of client nodes, the beginnings of IDs, or all")
 	since := f.since(&opts.since, "1h",
 		"include stored logs up to this `age`, or since a time such as 14:30;\n0 for none")
 	service := f.string(&opts.service, "service", "", "read stored logs from the journal of this systemd `service`")

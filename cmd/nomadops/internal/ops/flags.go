@@ -16,20 +16,12 @@ import (
 // A flagSet collects flags that store their values in an options struct, and the rules about how
 // those flags may be combined.
 //
-// The methods that add a flag take its names as one string. The first word is the flag's name, and
-// any further words are deprecated aliases. As in package flag, the word between backquotes in the
-// usage text is shown as the flag's argument.
+// As in package flag, the word between backquotes in the usage text is shown as the flag's argument.
 type flagSet struct {
 	flags    []cli.Flag
 	checks   []func() error
 	warnings []string
 }
-
-// These flags have the names that the nomad command uses, followed by their deprecated aliases.
-const (
-	serverIDFlag = "server-id server target"
-	nodeIDFlag   = "node-id node"
-)
 
 func (f *flagSet) add(flag cli.Flag) cli.Flag {
 	f.flags = append(f.flags, flag)
@@ -57,34 +49,27 @@ func (f *flagSet) int(value *int, name string, defaultValue, minimum int, usage 
 }
 
 // list adds a flag that can be repeated, and whose values can also be separated by commas.
-func (f *flagSet) list(values *[]string, names, usage string, defaults ...string) cli.Flag {
-	name, aliases := splitNames(names)
+func (f *flagSet) list(values *[]string, name, usage string, defaults ...string) cli.Flag {
 	return f.add(&cli.StringSliceFlag{
-		Name: name, Aliases: aliases, Usage: usage, Value: defaults, Destination: values,
+		Name: name, Usage: usage, Value: defaults, Destination: values,
 		Config: cli.StringConfig{TrimSpace: true},
 	})
 }
 
 // function adds a flag that calls set with each value on the command line. The default is only
 // shown in the help, and is not passed to set.
-func (f *flagSet) function(names, defaultText, usage string, set func(string) error) cli.Flag {
-	return f.add(newFunctionFlag(names, defaultText, usage, set))
+func (f *flagSet) function(name, defaultText, usage string, set func(string) error) cli.Flag {
+	return f.add(newFunctionFlag(name, defaultText, usage, set))
 }
 
-func newFunctionFlag(names, defaultText, usage string, set func(string) error) *cli.StringFlag {
-	name, aliases := splitNames(names)
-	return &cli.StringFlag{Name: name, Aliases: aliases, Usage: usage, Value: defaultText, Validator: set}
-}
-
-func splitNames(names string) (name string, aliases []string) {
-	words := strings.Fields(names)
-	return words[0], words[1:]
+func newFunctionFlag(name, defaultText, usage string, set func(string) error) *cli.StringFlag {
+	return &cli.StringFlag{Name: name, Usage: usage, Value: defaultText, Validator: set}
 }
 
 // duration adds a flag that accepts the same forms as parseDuration.
-func (f *flagSet) duration(value *time.Duration, names string, defaultValue, minimum time.Duration, usage string) cli.Flag {
+func (f *flagSet) duration(value *time.Duration, name string, defaultValue, minimum time.Duration, usage string) cli.Flag {
 	*value = defaultValue
-	return f.function(names, defaultValue.String(), usage, func(text string) error {
+	return f.function(name, defaultValue.String(), usage, func(text string) error {
 		d, err := parseDuration(text)
 		if err != nil {
 			return err
@@ -100,7 +85,7 @@ func (f *flagSet) duration(value *time.Duration, names string, defaultValue, min
 // every adds the flag -every. An interval of 0 is only allowed where it is the default, because it
 // means that nothing is repeated.
 func (f *flagSet) every(value *time.Duration, defaultValue time.Duration, usage string) cli.Flag {
-	return f.duration(value, "every interval", defaultValue, min(defaultValue, time.Nanosecond), usage)
+	return f.duration(value, "every", defaultValue, min(defaultValue, time.Nanosecond), usage)
 }
 
 // A choiceFlag is a flag with a fixed set of values, which shell completion offers.
@@ -134,7 +119,7 @@ func (f *flagSet) logLevel(value *string, defaultValue string) cli.Flag {
 	}
 	const usage = "lowest `level` to include: trace, debug, info, warn or error"
 	levels := []string{"trace", "debug", "info", "warn", "error"}
-	return f.add(&choiceFlag{newFunctionFlag("log-level level", defaultValue, usage, set), levels})
+	return f.add(&choiceFlag{newFunctionFlag("log-level", defaultValue, usage, set), levels})
 }
 
 // afterParse registers a function that runs when the whole command line has been parsed. If it
@@ -174,7 +159,7 @@ func (f *flagSet) requires(flag, other cli.Flag) {
 }
 
 // warnUnused records a warning for each of the flags that was given. The argument when completes the
-// sentence "-flag has no effect". An unused flag is not an error, so that old scripts keep working.
+// sentence "-flag has no effect".
 func (f *flagSet) warnUnused(when string, flags ...cli.Flag) {
 	for _, flag := range flags {
 		if flag.IsSet() {

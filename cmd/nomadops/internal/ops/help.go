@@ -98,10 +98,5 @@ func flagHelp(flag cli.Flag) string {
 	} else if doc.TakesValue() && !isZero {
 		text += " (default " + defaultValue + ")"
 	}
-
-	// An alias of one letter, such as -h, is an abbreviation and is not deprecated.
-	if aliases := flag.Names()[1:]; len(aliases) > 0 && len(aliases[0]) > 1 {
-		text += "\ndeprecated: -" + strings.Join(aliases, ", -")
-	}
 	return fmt.Sprintf("  %s\n      %s\n", synopsis, strings.ReplaceAll(text, "\n", "\n      "))
 }

@@ -71,8 +71,8 @@ func (opts *logsOptions) bindFlags(f *flagSet, common commonFlags) {
 	})
 	self := f.bool(&opts.self, "self", "follow only the agent at -address")
 	agent := f.list(&opts.agents, "agent", "follow the agent at this `address`; can be repeated")
-	server := f.list(&opts.serverIDs, serverIDFlag, "follow the server with this `name`, or leader; can be repeated")
-	node := f.list(&opts.nodeIDs, nodeIDFlag,
+	server := f.list(&opts.serverIDs, "server-id", "follow the server with this `name`, or leader; can be repeated")
+	node := f.list(&opts.nodeIDs, "node-id",
 		"follow the client agent with this name or node `ID`, or the beginning of an\nID; can be repeated")
 	color := f.choice(&opts.color, "color", "auto", []string{"auto", "always", "never"},
 		"`when` to use colors: always, never, or auto for a terminal unless\nNO_COLOR is set")

@@ -273,7 +273,7 @@ func TestLogsOfOthers(t *testing.T) {
 			cluster.Agent("server-1").Stop()
 			time.Sleep(10 * time.Second)
 			cluster.Agent("client-1").Log("warn", "worker", "evaluated", "job", "b")
-		}, "nomadops", "logs", "-address", cluster.URL("server-1")+","+cluster.URL("server-2"), "-target", "server-2.global", "-node", node, "-json", "-grep", "job=(a|b)$")
+		}, "nomadops", "logs", "-address", cluster.URL("server-1")+","+cluster.URL("server-2"), "-server-id", "server-2.global", "-node-id", node, "-json", "-grep", "job=(a|b)$")
 		matches(t, got.log, `^nomadops: `+node+`: outage over`)
 		lines := regexp.MustCompile(`(?m)^{"agent":"(server-2.global|`+node+`)",.*"kind":"entry".*job("|=|:)+[ab]".*}$`).FindAllString(got.out, -1)
 		assert.Len(t, lines, 3, got.out)

@@ -151,6 +151,20 @@ func TestManners(t *testing.T) {
 	assert.Equal(t, runAs(t, "nomadops", "watch", "-h"), runAs(t, "nomadops", "help", "watch"))
 }
 
+// TestOneNamePerFlag checks that no flag is hidden or has a second name, apart from logs -f.
+func TestOneNamePerFlag(t *testing.T) {
+	for _, sub := range subcommands(new(program)) {
+		help := helpText(t, sub.Name, "-h")
+		for _, flag := range sub.Flags {
+			names := flag.Names()
+			matches(t, help, "^  -"+names[0]+"( |$)")
+			if names[0] != "follow" {
+				assert.Len(t, names, 1, sub.Name)
+			}
+		}
+	}
+}
+
 // TestCompletionAdvice checks that no help advises source <(...) for bash, which loads nothing in
 // bash 3.2 of macOS.
 func TestCompletionAdvice(t *testing.T) {

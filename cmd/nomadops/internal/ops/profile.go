@@ -45,10 +45,10 @@ func (opts *profileOptions) bindFlags(f *flagSet, common commonFlags) {
 	types := []string{"cpu", "trace", "heap", "allocs", "goroutine", "block", "mutex", "threadcreate"}
 	f.choice(&opts.profileType, "type", "cpu", types,
 		"`type`: cpu, trace, heap, allocs, goroutine,\nblock, mutex, threadcreate")
-	duration := f.duration(&opts.duration, "duration seconds", 5*time.Second, time.Second,
+	duration := f.duration(&opts.duration, "duration", 5*time.Second, time.Second,
 		"record cpu and trace for this `time`, at most 1h")
-	server := f.list(&opts.serverIDs, serverIDFlag, "profile the server with this `name`, or leader")
-	node := f.list(&opts.nodeIDs, nodeIDFlag,
+	server := f.list(&opts.serverIDs, "server-id", "profile the server with this `name`, or leader")
+	node := f.list(&opts.nodeIDs, "node-id",
 		"profile the client agent with this name or node `ID`, or the beginning of\nan ID")
 	f.string(&opts.outputPath, "o", "",
 		"`file` to write, or - for standard output\n(default <agent>-<type>.pprof or .trace)")

@@ -52,7 +52,7 @@ func TestInterruptedProfile(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		time.AfterFunc(10*time.Second, interrupt)
 		var out, log buffer
-		assert.Equal(t, 1, Run(ctx, []string{"profile", "-seconds", "60", "-address", agent.URL()}, &out, &log))
+		assert.Equal(t, 1, Run(ctx, []string{"profile", "-duration", "60", "-address", agent.URL()}, &out, &log))
 		matches(t, log.String(), `server-1 keeps profiling for another 50s, and refuses a new profile until then\n$`)
 		agent.Inject(nomadtest.Status(500, "cpu profiling already in use"), nomadtest.On("pprof/"))
 		matches(t, run(t, agent, "profile").log, "already in use; an earlier profile, .* is still running")
