@@ -23,12 +23,6 @@ func (s Schedulers) String() string {
 	return fmt.Sprintf("%s: %d schedulers", show.Line(s.ServerID), len(s.Schedulers))
 }
 
-// MarshalJSON encodes the workers in the format that agents use.
-func (s Schedulers) MarshalJSON() ([]byte, error) {
-	type fields Schedulers
-	return show.JSON(fields(s))
-}
-
 func (s *Schedulers) check() error {
 	if s.ServerID == "" {
 		return errors.New("it has no server_id")
@@ -60,9 +54,6 @@ func (s Scheduler) String() string {
 	return show.Line(s.ID + ": " + s.Status + ", " + s.WorkloadStatus)
 }
 
-// MarshalJSON encodes the worker in the format that agents use.
-func (s Scheduler) MarshalJSON() ([]byte, error) { type fields Scheduler; return show.JSON(fields(s)) }
-
 var schedulersEndpoint = &endpoint{name: "Schedulers", method: http.MethodGet, path: "/v1/agent/schedulers", role: "server", acl: "agent:read", since: "1.2.4"}
 
 // Schedulers returns the scheduler workers of a server.
@@ -93,12 +84,6 @@ type SchedulerConfig struct {
 // String returns the configuration on one line.
 func (s SchedulerConfig) String() string {
 	return show.Line(fmt.Sprintf("%s: %d schedulers of %v", s.ServerID, s.NumSchedulers, s.EnabledSchedulers))
-}
-
-// MarshalJSON encodes the configuration in the format that agents use.
-func (s SchedulerConfig) MarshalJSON() ([]byte, error) {
-	type fields SchedulerConfig
-	return show.JSON(fields(s))
 }
 
 func (s *SchedulerConfig) check() error {

@@ -70,7 +70,7 @@ type selfJSON struct {
 // MarshalJSON encodes s with Nomad's field names and structure. Secrets are replaced by
 // "<redacted>".
 func (s Self) MarshalJSON() ([]byte, error) {
-	return show.JSON(selfJSON{s.Config, &s.Member, s.Stats})
+	return show.JSON(selfJSON{s.Config, &s.Member, s.Stats}, show.MemberNulls)
 }
 
 // UnmarshalJSON decodes a document from an agent. A value whose type does not fit its field is skipped.

@@ -591,18 +591,17 @@ func report() *survey.Report {
 
 func TestJSON(t *testing.T) {
 	r := report()
-	encoded, err := json.Marshal(r.Members)
-	require.NoError(t, err)
-	b, err := json.Marshal(r.Members[1])
-	require.NoError(t, err)
-	want := `{"ok":false,"members":` + string(encoded) + `,"servers":[` +
+	const versions = `"ProtocolMin":0,"ProtocolMax":0,"ProtocolCur":0,"DelegateMin":0,"DelegateMax":0,"DelegateCur":0`
+	const a = `{"Name":"a.global","Addr":null,"Port":0,"Tags":{},"Status":"alive",` + versions + `}`
+	const b = `{"Name":"b.global","Addr":null,"Port":0,"Tags":{},"Status":"failed",` + versions + `}`
+	want := `{"ok":false,"members":[` + a + `,` + b + `],"servers":[` +
 		`{"name":"a.global","status":"alive","address":"http://10.0.0.1:4646","build":"2.0.5","reachable":true,"healthy":true,` +
 		`"health":{"server":{"ok":true,"message":"ok"}},"leader":"10.0.0.1:4647","sees":2,"duration":"2ms"},` +
 		`{"name":"a.global","status":"alive","address":"http://10.0.0.1:4646","reachable":true,"healthy":false,` +
 		`"health":{"server":{"ok":false,"message":"No cluster\tleader"}},"sees":1,"duration":"5s"},` +
 		`{"name":"b.global","status":"failed","address":"http://10.0.0.2:4646","reachable":false,"healthy":false,` +
 		`"duration":"1ms","error":"connection\\nrefused"}],` +
-		`"disagreements":[{"name":"b.global","views":[{"known":true,"member":` + string(b) + `,"servers":["a.global","c.global"]},` +
+		`"disagreements":[{"name":"b.global","views":[{"known":true,"member":` + b + `,"servers":["a.global","c.global"]},` +
 		`{"known":false,"servers":["b.global"]}]}]}`
 	got, err := json.Marshal(r)
 	require.NoError(t, err)

@@ -320,9 +320,8 @@ func TestJSON(t *testing.T) {
 	since := time.Date(2026, 11, 23, 18, 0, 0, 0, time.UTC)
 	at := since.Add(1500 * time.Millisecond)
 	member := nomad.Member{Name: "server-2.global", Status: nomad.StatusFailed}
-	encoded, err := json.Marshal(member)
-	require.NoError(t, err)
-	m := string(encoded)
+	const m = `{"Name":"server-2.global","Addr":null,"Port":0,"Tags":null,"Status":"failed",` +
+		`"ProtocolMin":0,"ProtocolMax":0,"ProtocolCur":0,"DelegateMin":0,"DelegateMax":0,"DelegateCur":0}`
 	broken := errors.New("no route\nto host")
 	for _, test := range []struct {
 		event fmt.Stringer

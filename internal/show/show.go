@@ -3,7 +3,9 @@ package show
 
 import (
 	jsonv1 "encoding/json"
+	"errors"
 	"fmt"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -18,9 +20,22 @@ import (
 )
 
 // JSON encodes a value. Invalid UTF-8 is replaced and the names in maps are sorted.
-func JSON(v any) ([]byte, error) {
-	return json.Marshal(v, jsontext.AllowInvalidUTF8(true), json.Deterministic(true))
+func JSON(v any, opts ...json.Options) ([]byte, error) {
+	return json.Marshal(v, jsontext.AllowInvalidUTF8(true), json.Deterministic(true), json.JoinOptions(opts...))
 }
+
+// MemberNulls is the option of JSON for values that contain a nomad.Member. It encodes a missing IP
+// address and a nil map as null, as agents do for a member that has no address or no tags.
+var MemberNulls = json.JoinOptions(
+	json.FormatNilMapAsNull(true),
+	json.WithMarshalers(json.MarshalToFunc(func(encoder *jsontext.Encoder, addr netip.Addr) error {
+		if addr.IsValid() {
+			// ErrUnsupported tells the encoder to handle the value in the usual way.
+			return errors.ErrUnsupported
+		}
+		return encoder.WriteToken(jsontext.Null)
+	})),
+)
 
 // Line returns s on one line. Characters that cannot be printed are escaped.
 func Line(s string) string {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"reflect"
 	"testing"
 	"time"
 
@@ -42,12 +43,12 @@ func TestJSON(t *testing.T) {
 	}{
 		// Types that agents send.
 		{member, "server-1.global (alive)", memberJSON},
-		{nomad.Member{Status: nomad.StatusNone}, " (none)", `{"Name":"","Addr":null,"Port":0,"Status":"none","Tags":null,
+		{nomad.Member{Status: nomad.StatusNone}, " (none)", `{"Name":"","Addr":"","Port":0,"Status":"none","Tags":null,
 			"ProtocolMin":0,"ProtocolMax":0,"ProtocolCur":0,"DelegateMin":0,"DelegateMax":0,"DelegateCur":0}`},
 		{nomad.Members{ServerName: "server-1", ServerRegion: "global", ServerDC: "dc1", Members: []nomad.Member{member}},
 			"1 members, reported by server-1.global",
 			`{"ServerName":"server-1","ServerRegion":"global","ServerDC":"dc1","Members":[` + memberJSON + `]}`},
-		{nomad.Members{}, "0 members, reported by .", `{"ServerName":"","ServerRegion":"","ServerDC":"","Members":[]}`},
+		{nomad.Members{}, "0 members, reported by .", `{"ServerName":"","ServerRegion":"","ServerDC":"","Members":null}`},
 		{leaderless, "unhealthy: server: No cluster leader", `{"server":{"ok":false,"message":"No cluster leader"}}`},
 		{nomad.RoleHealth{OK: true, Message: "ok"}, "healthy", `{"ok":true,"message":"ok"}`},
 		{nomad.JoinResult{Joined: 2}, "joined 2", `{"num_joined":2}`},
@@ -63,7 +64,7 @@ func TestJSON(t *testing.T) {
 		{nomad.HostDisk{DiskMB: 2, UsedMB: 1}, "1 of 2 MiB in use", `{"DiskMB":2,"UsedMB":1}`},
 		{nomad.Schedulers{ServerID: "server-1.global", Schedulers: []nomad.Scheduler{
 			{ID: "a", Started: at, Status: "Started", WorkloadStatus: "Backoff"},
-		}}, "server-1.global: 1 schedulers", `{"server_id":"server-1.global","schedulers":[{"id":"a","enabled_schedulers":[],
+		}}, "server-1.global: 1 schedulers", `{"server_id":"server-1.global","schedulers":[{"id":"a","enabled_schedulers":null,
 			"started":"2026-11-23T18:00:01.5Z","status":"Started","workload_status":"Backoff"}]}`},
 		{nomad.Scheduler{ID: "a", EnabledSchedulers: []string{"_core"}, Status: "Started", WorkloadStatus: "Backoff"},
 			"a: Started, Backoff",
@@ -128,4 +129,62 @@ func TestJSON(t *testing.T) {
 	}
 	config := new(agentconfig.Config)
 	require.NotNil(t, agentconfig.Diff(config, config), "an empty list is not nil")
+}
+
+// TestEmbeddedResults checks that a struct keeps its own fields if it embeds a result without secrets.
+func TestEmbeddedResults(t *testing.T) {
+	type withMember struct {
+		nomad.Member
+		Note string
+	}
+	type withMembers struct {
+		nomad.Members
+		Note string
+	}
+	type withScheduler struct {
+		nomad.Scheduler
+		Note string
+	}
+	type withSchedulers struct {
+		nomad.Schedulers
+		Note string
+	}
+	type withConfig struct {
+		nomad.SchedulerConfig
+		Note string
+	}
+	for field, value := range map[string]any{
+		"Name":           withMember{nomad.Member{Name: "a"}, "kept"},
+		"ServerName":     withMembers{nomad.Members{ServerName: "a"}, "kept"},
+		"id":             withScheduler{nomad.Scheduler{ID: "a"}, "kept"},
+		"schedulers":     withSchedulers{nomad.Schedulers{ServerID: "a"}, "kept"},
+		"num_schedulers": withConfig{nomad.SchedulerConfig{ServerID: "a"}, "kept"},
+	} {
+		encoded, err := json.Marshal(value)
+		require.NoError(t, err)
+		var fields map[string]any
+		require.NoError(t, json.Unmarshal(encoded, &fields))
+		assert.Equal(t, "kept", fields["Note"], "%T", value)
+		assert.Contains(t, fields, field, "%T", value)
+
+		decoded := reflect.New(reflect.TypeOf(value))
+		require.NoError(t, json.Unmarshal(encoded, decoded.Interface()))
+		assert.Equal(t, value, decoded.Elem().Interface())
+	}
+}
+
+// TestMemberInSelf checks that Self, which bundles contain, encodes its member as agents do. That
+// includes the order of the fields, and null for what a client agent lacks.
+func TestMemberInSelf(t *testing.T) {
+	const versions = `"ProtocolMin":1,"ProtocolMax":5,"ProtocolCur":2,"DelegateMin":2,"DelegateMax":5,"DelegateCur":4`
+	for _, member := range []string{
+		`{"Name":"a.eu","Addr":"10.0.0.1","Port":4648,"Tags":{"dc":"dc1","region":"eu"},"Status":"alive",` + versions + `}`,
+		`{"Name":"","Addr":null,"Port":0,"Tags":null,"Status":"none",` + versions + `}`,
+	} {
+		var self nomad.Self
+		require.NoError(t, json.Unmarshal([]byte(`{"config":{},"member":`+member+`,"stats":{}}`), &self))
+		encoded, err := json.Marshal(self)
+		require.NoError(t, err)
+		assert.Contains(t, string(encoded), `,"member":`+member+`,"stats":`)
+	}
 }

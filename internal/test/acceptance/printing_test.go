@@ -471,6 +471,10 @@ func TestHostileTextIsEscaped(t *testing.T) {
 	}
 }
 
+// plainResults have lists or maps but no MarshalJSON method, so that programs can embed them. Each
+// package therefore encodes a nil list or map in them in its own way.
+var plainResults = []string{"nomad.Member", "nomad.Members", "nomad.Scheduler", "nomad.Schedulers", "nomad.SchedulerConfig"}
+
 // TestJSONIsTheSameInBothPackages compares encoding/json and json/v2, for zero and other values.
 func TestJSONIsTheSameInBothPackages(t *testing.T) {
 	err := callNamed("Members")(t.Context(), testkit.NewClient(t, testkit.WithResponse(403, "Permission denied")))
@@ -487,10 +491,14 @@ func TestJSONIsTheSameInBothPackages(t *testing.T) {
 		if isArgument(name) {
 			continue
 		}
+		var options []jsonv2.Options
+		if slices.Contains(plainResults, name) {
+			options = append(options, jsonv2.FormatNilSliceAsNull(true), jsonv2.FormatNilMapAsNull(true))
+		}
 		for _, value := range []any{value, []any{reflect.ValueOf(value).Elem().Interface()}} {
 			v1, err := json.Marshal(value)
 			require.NoError(t, err, name)
-			v2, err := jsonv2.Marshal(value)
+			v2, err := jsonv2.Marshal(value, options...)
 			require.NoError(t, err, name)
 			assert.JSONEq(t, string(v1), string(v2), name)
 		}

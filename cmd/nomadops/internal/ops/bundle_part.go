@@ -11,8 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/show"
 )
 
 // A part is one file that a bundle should contain. Its exported fields are its entry in the manifest.
@@ -62,7 +65,7 @@ func (p *part) add(data []byte) error {
 
 // addJSON encodes a value as JSON, redacts it, and appends it to the content.
 func (p *part) addJSON(value any) error {
-	text, err := json.Marshal(value)
+	text, err := show.JSON(value, show.MemberNulls, jsontext.AllowDuplicateNames(true))
 	if err != nil {
 		return err
 	}

@@ -46,6 +46,22 @@ func TestBundleOfAgentWithBothRoles(t *testing.T) {
 	}
 }
 
+// TestBundleOfSparseResponses checks how a bundle writes the values that responses leave out, and that
+// it keeps a name which a document repeats.
+func TestBundleOfSparseResponses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		agent.Inject(nomadtest.Status(200, `{"server_id":"server-1.global"}`), nomadtest.On("schedulers"))
+		agent.Inject(nomadtest.Status(200, `{"a":1,"a":2.50}`), nomadtest.On("/v1/metrics"))
+		agent.Inject(nomadtest.Status(200, `{"ServerName":"server-1","ServerRegion":"global","Members":[
+			{"Name":"server-1.global","Status":"alive","Tags":{"region":"global"}}]}`), nomadtest.On("members"))
+		files, _, _ := bundleOf(t, agent)
+		assert.Contains(t, files["cluster/schedulers.json"], `"schedulers": []`)
+		assert.Contains(t, files["cluster/members.json"], `"Addr": null`)
+		assert.Equal(t, "{\n  \"a\": 1,\n  \"a\": 2.50\n}\n", files["cluster/metrics.json"])
+	})
+}
+
 func TestBundleReportsFailedProfile(t *testing.T) {
 	for message, wantRequests := range map[string]int{profilerInUse: 2, "broken": 1} {
 		synctest.Test(t, func(t *testing.T) {
