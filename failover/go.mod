@@ -17,6 +17,7 @@ require (
 	github.com/hashicorp/go-rootcerts v1.0.2 // indirect
 	github.com/mitchellh/go-homedir v1.1.0 // indirect
 	github.com/mitchellh/mapstructure v1.5.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
 )
 
 replace github.com/nomad-go/nomad => ../

@@ -16,6 +16,7 @@ require (
 	github.com/hashicorp/go-cleanhttp v0.5.2 // indirect
 	github.com/hashicorp/go-rootcerts v1.1.0 // indirect
 	github.com/mitchellh/go-homedir v1.1.0 // indirect
+	golang.org/x/text v0.44.0 // indirect
 )
 
 replace github.com/nomad-go/nomad => ../..

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nomad-go/nomad/internal/bom"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -237,16 +237,9 @@ func (c *control) remove(r *http.Request) (any, error) {
 	return map[string]int{"hits": i.Hits()}, nil
 }
 
-// byteOrderMark is the prefix that some Windows programs add to UTF-8 text.
-const byteOrderMark = "\ufeff"
-
 // decode decodes the request body, which must be a single JSON object, into out.
 func decode(r *http.Request, out any) error {
-	body := bufio.NewReader(r.Body)
-	if begin, _ := body.Peek(len(byteOrderMark)); string(begin) == byteOrderMark {
-		body.Discard(len(byteOrderMark))
-	}
-	decoder := json.NewDecoder(body)
+	decoder := json.NewDecoder(bom.NewReader(r.Body))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(out)
 	wrong, isWrong := errors.AsType[*json.UnmarshalTypeError](err)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"runtime"
@@ -164,6 +165,13 @@ func TestEnvironmentIsEnoughForAClient(t *testing.T) {
 
 	assert.Equal(t, nomadtest.NodeReadToken, d.Tokens["node_read"])
 	assert.FileExists(t, d.TLS.CAFile)
+}
+
+func TestBodyInUTF16(t *testing.T) {
+	body := "\xff\xfe{\x00\"\x00a\x00\"\x00:\x001\x00}\x00\r\x00\n\x00"
+	var got map[string]int
+	require.NoError(t, decode(httptest.NewRequest("PUT", "/", strings.NewReader(body)), &got))
+	assert.Equal(t, map[string]int{"a": 1}, got)
 }
 
 func TestTokens(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/nomad-go/nomad/agentconfig"
+	"github.com/nomad-go/nomad/internal/bom"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -24,7 +25,7 @@ func loadBaseline(path string, region string, out *printer) (baseline, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := readFile(path)
+	text, err := bom.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -154,13 +155,15 @@ func TestBaselineOfOtherTools(t *testing.T) {
 	require.NoError(t, err)
 	number, boolean := regexp.MustCompile(`: (\d+)(,?\n)`), regexp.MustCompile(`: (true|false)(,?\n)`)
 	path := filepath.Join(t.TempDir(), "state.json")
-	for name, changed := range map[string][]byte{
-		"as written": text, "byte order mark": append([]byte("\ufeff"), text...),
+	forms := map[string][]byte{
+		"as written":      text,
 		"numbers as text": number.ReplaceAll(text, []byte(`: "$1"$2`)), "fractions": number.ReplaceAll(text, []byte(`: $1.0$2`)),
 		"exponents": number.ReplaceAll(text, []byte(`: ${1}E+0$2`)), "flags as text": boolean.ReplaceAllFunc(text, func(b []byte) []byte {
 			return []byte(strings.NewReplacer("true", `"TRUE"`, "false", `"FALSE"`).Replace(string(b)))
 		}),
-	} {
+	}
+	maps.Copy(forms, windowsEncodings(t, strings.ReplaceAll(string(text), "\n", "\r\n")))
+	for name, changed := range forms {
 		require.NoError(t, os.WriteFile(path, changed, 0o600))
 		got := runAs(t, "nomadops", "diff", "-only", "configuration", "-baseline", path, "-address", addresses)
 		assert.Zero(t, got.code, "%s: %s%s", name, got.out, got.log)

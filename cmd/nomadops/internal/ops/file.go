@@ -1,9 +1,7 @@
 package ops
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"unicode/utf16"
 )
 
 // isStandardOutput reports whether a path stands for standard output.
@@ -79,23 +76,6 @@ func writeFile(path string, replace bool, write func(io.Writer) error) (err erro
 		// a rename, so two runs that get here at the same instant can both succeed.
 	}
 	return os.Rename(file.Name(), target)
-}
-
-// readFile reads a text file and returns it as UTF-8 without a byte order mark. It also accepts
-// UTF-16, which is what PowerShell writes on Windows.
-func readFile(path string) ([]byte, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
-		if rest, ok := bytes.CutPrefix(text, []byte(mark)); ok {
-			units := make([]uint16, len(rest)/2)
-			binary.Decode(rest, order, units)
-			return []byte(string(utf16.Decode(units))), nil
-		}
-	}
-	return bytes.TrimPrefix(text, []byte("\ufeff")), nil
 }
 
 var (

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
 )
 
 func content(text string) func(io.Writer) error {
@@ -130,15 +132,21 @@ func TestWriteFileTwiceAtOnce(t *testing.T) {
 	}
 }
 
-// TestReadFile reads what Windows and its PowerShell save.
-func TestReadFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "file")
-	for _, text := range []string{"é\r\n", "\ufeffé\r\n", "\xff\xfe\xe9\x00\r\x00\n\x00", "\xfe\xff\x00\xe9\x00\r\x00\n"} {
-		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-		got, err := readFile(path)
+// windowsEncodings returns a text in each encoding in which PowerShell or Notepad saves files.
+func windowsEncodings(t *testing.T, text string) map[string][]byte {
+	t.Helper()
+	saved := map[string][]byte{}
+	for name, scheme := range map[string]encoding.Encoding{
+		"UTF-8":                unicode.UTF8,
+		"UTF-8 with a mark":    unicode.UTF8BOM,
+		"UTF-16 little-endian": unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
+		"UTF-16 big-endian":    unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
+	} {
+		encoded, err := scheme.NewEncoder().Bytes([]byte(text))
 		require.NoError(t, err)
-		assert.Equal(t, "é\r\n", string(got), "%q", text)
+		saved[name] = encoded
 	}
+	return saved
 }
 
 func TestFileName(t *testing.T) {

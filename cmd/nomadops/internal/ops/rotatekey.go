@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/bom"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
@@ -120,9 +121,9 @@ func readGossipKey(path string) (nomad.Secret, error) {
 	var text []byte
 	var err error
 	if path == "-" {
-		text, err = io.ReadAll(io.LimitReader(os.Stdin, 1024))
+		text, err = io.ReadAll(bom.NewReader(io.LimitReader(os.Stdin, 1024)))
 	} else {
-		text, err = readFile(path)
+		text, err = bom.ReadFile(path)
 	}
 	if err != nil {
 		return nomad.Secret{}, err

@@ -179,3 +179,25 @@ func TestRotationWarnsOfRegion(t *testing.T) {
 		assert.Contains(t, out.String(), "is on 2 of 2 servers")
 	})
 }
+
+// TestKeyAsWindowsSavesIt reads each form of a key from a file, and from standard input.
+func TestKeyAsWindowsSavesIt(t *testing.T) {
+	defer func(original *os.File) { os.Stdin = original }(os.Stdin)
+	key := randomGossipKey()
+	for name, saved := range windowsEncodings(t, key+"\r\n") {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "key")
+			require.NoError(t, os.WriteFile(path, saved, 0o600))
+			input, err := os.Open(path)
+			require.NoError(t, err)
+			defer input.Close()
+			os.Stdin = input
+
+			for _, keyFile := range []string{path, "-"} {
+				got, err := readGossipKey(keyFile)
+				require.NoError(t, err, keyFile)
+				assert.Equal(t, key, got.Reveal(), keyFile)
+			}
+		})
+	}
+}
