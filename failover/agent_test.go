@@ -108,8 +108,6 @@ func (a *agent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(api.Node{ID: "node", HTTPAddr: a.node, TLSEnabled: r.TLS != nil})
 	case path == "/v1/job/missing":
 		http.Error(w, "job not found", http.StatusNotFound)
-	case path == "/v1/job/moved":
-		http.Redirect(w, r, "http://"+a.node+"/v1/jobs", http.StatusTemporaryRedirect)
 	case path == "/v1/job/slow":
 		<-r.Context().Done()
 	case path == "/v1/jobs" && r.Method != http.MethodGet:

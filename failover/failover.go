@@ -51,9 +51,9 @@ import (
 // alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
 // is the first address.
 //
-// A write fails with [nomad.ErrRedirect] if a redirect would turn it into a GET, unless
-// config.HttpClient has a CheckRedirect. If a gateway redirects from http to https, use the https
-// address.
+// A call fails with [nomad.ErrRedirect] if it is redirected to another host or port, or from https
+// to http, because the token would go along. So does a write that a redirect would turn into a GET.
+// If config.HttpClient has a CheckRedirect, that function decides instead.
 //
 // A probe can continue, and be logged, for 4 s after [api.Client.Close].
 //

@@ -16,11 +16,17 @@ import (
 	"github.com/nomad-go/nomad"
 )
 
-// startRedirector starts a gateway that redirects every request to the same path at target, and
-// returns its address. If compresses is set, the page that comes with the redirect is compressed.
-func startRedirector(t *testing.T, target string, status int, compresses bool) string {
+// startRedirector starts a gateway that redirects every request to the same path below /moved, where
+// the agent responds, and returns its address. If compresses is set, the page that comes with the
+// redirect is compressed.
+func startRedirector(t *testing.T, a *agent, status int, compresses bool) string {
+	a.prefix = "/moved"
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Location", target+r.URL.RequestURI())
+		if strings.HasPrefix(r.URL.Path, a.prefix) {
+			a.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Location", a.prefix+r.URL.RequestURI())
 		page := io.Writer(w)
 		if compresses {
 			w.Header().Set("Content-Encoding", "gzip")
@@ -64,7 +70,7 @@ func TestRedirectDoesNotTurnWriteIntoGet(t *testing.T) {
 			for name, config := range configs {
 				t.Run(fmt.Sprintf("%d, compressed %t, %s", status, compresses, name), func(t *testing.T) {
 					a := startAgent(t)
-					client := newClient(t, config(startRedirector(t, a.URL, status, compresses)))
+					client := newClient(t, config(startRedirector(t, a, status, compresses)))
 					for method, write := range writes {
 						err := write(client)
 						want := "it would turn the " + method + " into a GET"
@@ -87,9 +93,16 @@ func TestRedirectDoesNotTurnWriteIntoGet(t *testing.T) {
 }
 
 func TestRedirectAfterRedirectDoesNotTurnWriteIntoGet(t *testing.T) {
-	second := startRedirector(t, startAgent(t).URL, http.StatusFound, false)
-	first := startRedirector(t, second, http.StatusTemporaryRedirect, false)
-	if err := deleteToken(newClient(t, &api.Config{Address: first})); !errors.Is(err, nomad.ErrRedirect) {
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/v1/acl/token/accessor":
+			http.Redirect(w, r, "/second", http.StatusTemporaryRedirect)
+		case "/second":
+			http.Redirect(w, r, "/third", http.StatusFound)
+		}
+	}))
+	defer gateway.Close()
+	if err := deleteToken(newClient(t, &api.Config{Address: gateway.URL})); !errors.Is(err, nomad.ErrRedirect) {
 		t.Errorf("error = %v; want ErrRedirect", err)
 	}
 }
@@ -97,7 +110,7 @@ func TestRedirectAfterRedirectDoesNotTurnWriteIntoGet(t *testing.T) {
 func TestWriteFollowsRedirectThatKeepsMethod(t *testing.T) {
 	for _, status := range []int{http.StatusTemporaryRedirect, http.StatusPermanentRedirect} {
 		a := startAgent(t)
-		client := newClient(t, &api.Config{Address: startRedirector(t, a.URL, status, false)})
+		client := newClient(t, &api.Config{Address: startRedirector(t, a, status, false)})
 		if err := deleteToken(client); err != nil {
 			t.Fatalf("%d: %v", status, err)
 		}
@@ -114,7 +127,7 @@ func TestEmptyMethodFollowsRedirect(t *testing.T) {
 	}
 	for _, status := range []int{http.StatusFound, http.StatusTemporaryRedirect} {
 		a := startAgent(t)
-		address := startRedirector(t, a.URL, status, false)
+		address := startRedirector(t, a, status, false)
 		raw, ok := any(newClient(t, &api.Config{Address: address}).Raw()).(withDo)
 		if !ok {
 			t.Skip("this version of the official client has no Raw.Do")
@@ -138,7 +151,7 @@ func TestEmptyMethodFollowsRedirect(t *testing.T) {
 func TestOwnCheckRedirectDecides(t *testing.T) {
 	a := startAgent(t)
 	followAll := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return nil }}
-	address := startRedirector(t, a.URL, http.StatusFound, false)
+	address := startRedirector(t, a, http.StatusFound, false)
 	if err := deleteToken(newClient(t, &api.Config{Address: address, HttpClient: followAll})); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +160,7 @@ func TestOwnCheckRedirectDecides(t *testing.T) {
 	}
 }
 
-func TestRedirectLoopEndsAsWithOfficialClient(t *testing.T) {
+func TestRedirectLoopEnds(t *testing.T) {
 	var requests atomic.Int32
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// The loop ends by itself, so that a client without a limit fails the test and does not hang.
@@ -156,29 +169,26 @@ func TestRedirectLoopEndsAsWithOfficialClient(t *testing.T) {
 		}
 	}))
 	defer gateway.Close()
-	call := func(client *api.Client) string {
-		requests.Store(0)
-		_, _, err := client.Jobs().List(nil)
-		return fmt.Sprintf("%d requests: %v", requests.Load(), err)
-	}
-	official, err := api.NewClient(&api.Config{Address: gateway.URL})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, want := call(newClient(t, &api.Config{Address: gateway.URL})), call(official); got != want {
-		t.Errorf("\n got %s\nwant %s", got, want)
+	_, _, err := newClient(t, &api.Config{Address: gateway.URL}).Jobs().List(nil)
+	if !errors.Is(err, nomad.ErrRedirect) || requests.Load() != 6 {
+		t.Errorf("error = %v after %d requests; want ErrRedirect after 6", err, requests.Load())
 	}
 }
 
-// The manual says which tokens a read takes along when it is redirected to another host.
-func TestTokenAfterRedirect(t *testing.T) {
-	for _, inConfig := range []string{"", "from-config"} {
+func TestRedirectToAnotherHostIsRefused(t *testing.T) {
+	for _, status := range []int{http.StatusFound, http.StatusTemporaryRedirect} {
 		other := startAgent(t)
-		address := startRedirector(t, other.URL, http.StatusFound, false)
-		config := &api.Config{Address: address, SecretID: inConfig}
-		listJobs(t, newClient(t, config, nomad.WithToken("from-option")))
-		if got := other.last("/v1/jobs").Header.Get("X-Nomad-Token"); got != inConfig {
-			t.Errorf("the other host got the token %q; want %q", got, inConfig)
+		gateway := httptest.NewServer(http.RedirectHandler(other.URL+"/login", status))
+		defer gateway.Close()
+		client := newClient(t, &api.Config{Address: gateway.URL, SecretID: "token"})
+		_, _, err := client.Jobs().List(nil)
+		for _, err := range []error{err, deleteToken(client)} {
+			if !errors.Is(err, nomad.ErrRedirect) {
+				t.Errorf("%d: error = %v; want ErrRedirect", status, err)
+			}
+		}
+		if other.last("") != nil {
+			t.Errorf("%d: the other host got a request", status)
 		}
 	}
 }

@@ -422,12 +422,11 @@ func TestSameErrorsOfCalls(t *testing.T) {
 		address, path string
 		ctx           context.Context
 	}{
-		"not found":                {s.plain.URL, "/v1/job/missing", t.Context()},
-		"redirect to another host": {s.plain.URL, "/v1/job/moved", t.Context()},
-		"canceled":                 {s.plain.URL, "/v1/job/slow", canceled},
-		"deadline":                 {s.plain.URL, "/v1/job/slow", expired},
-		"connection refused":       {deadAddress(t), "/v1/jobs", t.Context()},
-		"unknown authority":        {s.secure.URL, "/v1/jobs", t.Context()},
+		"not found":          {s.plain.URL, "/v1/job/missing", t.Context()},
+		"canceled":           {s.plain.URL, "/v1/job/slow", canceled},
+		"deadline":           {s.plain.URL, "/v1/job/slow", expired},
+		"connection refused": {deadAddress(t), "/v1/jobs", t.Context()},
+		"unknown authority":  {s.secure.URL, "/v1/jobs", t.Context()},
 	} {
 		call := func(client *api.Client) string {
 			_, err := client.Raw().Query(test.path, new(any), new(api.QueryOptions).WithContext(test.ctx))

@@ -3,7 +3,6 @@ package failover
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -39,26 +38,12 @@ func newHTTPClient(client *nomad.Client, first *url.URL, direct *http.Client) *h
 	httpClient := *direct
 	httpClient.Transport = t
 	if direct.CheckRedirect == nil {
-		httpClient.CheckRedirect = keepMethod
+		httpClient.CheckRedirect = t.agents.CheckRedirect
 	}
 	if base, ok := direct.Transport.(*http.Transport); ok {
 		httpClient.Transport = t.asHTTPTransport(base)
 	}
 	return &httpClient
-}
-
-// keepMethod is net/http's default policy for redirects, except that it does not turn a write into
-// a GET. The official client would take the response to that GET for the success of the write.
-func keepMethod(req *http.Request, via []*http.Request) error {
-	if method := cmp.Or(via[0].Method, http.MethodGet); cmp.Or(req.Method, http.MethodGet) != method {
-		// The official client would unzip the closed body, and return that failure in place of this one.
-		req.Response.Header.Del("Content-Encoding")
-		return fmt.Errorf("%w: it would turn the %s into a %s", nomad.ErrRedirect, method, req.Method)
-	}
-	if len(via) >= 10 {
-		return errors.New("stopped after 10 redirects")
-	}
-	return nil
 }
 
 // asHTTPTransport returns a copy of base that passes all requests to t.
