@@ -43,6 +43,25 @@ func TestRedirects(t *testing.T) {
 	}
 }
 
+// TestRedirectOfJobNamedUI has a gateway that redirects from http to https.
+func TestRedirectOfJobNamedUI(t *testing.T) {
+	gateway := testkit.WithResponses(func(r *http.Request) (int, http.Header, string) {
+		switch {
+		case r.URL.Scheme == "http":
+			return http.StatusPermanentRedirect, http.Header{"Location": {"https://agent.invalid" + r.URL.Path}}, ""
+		case r.URL.Path == "/v2/unknown":
+			return http.StatusTemporaryRedirect, http.Header{"Location": {"/ui/"}}, ""
+		}
+		return http.StatusOK, nil, `{"ID":"ui"}`
+	})
+	client := testkit.NewClient(t, nomad.WithAddress("http://agent.invalid"), gateway)
+	for _, path := range []string{"/v1/job/ui", "/v1/job/ui/allocations"} {
+		assert.NoError(t, testkit.Call(t.Context(), client, "GET", path, nil, nil, nil))
+		assert.JSONEq(t, `{"ID":"ui"}`, get(t, client.HTTPClient(), client.Address()+path))
+	}
+	assert.ErrorIs(t, testkit.Call(t.Context(), client, "GET", "/v2/unknown", nil, nil, nil), nomad.ErrUnsupported)
+}
+
 // TestCleanedNames has the router of an agent redirect a name with // in it to another name, with the status of Nomad 1.6.3 and 1.11.3.
 func TestCleanedNames(t *testing.T) {
 	for _, status := range []int{http.StatusMovedPermanently, http.StatusTemporaryRedirect} {
