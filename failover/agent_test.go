@@ -44,7 +44,8 @@ type agent struct {
 	allow  func(*http.Request) bool // if not nil, other requests get the status 401
 	conns  atomic.Int64             // the number of open connections
 
-	lookupStatus int // if not 0, the status with which it refuses to read the node
+	nodeLacksTLS bool // whether the node advertises plain HTTP although the agent has TLS
+	lookupStatus int  // if not 0, the status with which it refuses to read the node
 
 	mu       sync.Mutex
 	requests []*http.Request
@@ -105,7 +106,7 @@ func (a *agent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/v1/node/node" && a.lookupStatus != 0:
 		w.WriteHeader(a.lookupStatus)
 	case path == "/v1/node/node":
-		json.NewEncoder(w).Encode(api.Node{ID: "node", HTTPAddr: a.node, TLSEnabled: r.TLS != nil})
+		json.NewEncoder(w).Encode(api.Node{ID: "node", HTTPAddr: a.node, TLSEnabled: r.TLS != nil && !a.nodeLacksTLS})
 	case path == "/v1/job/missing":
 		http.Error(w, "job not found", http.StatusNotFound)
 	case path == "/v1/job/slow":

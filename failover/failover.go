@@ -51,6 +51,9 @@ import (
 // alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
 // is the first address.
 //
+// If the address has https, a token or password is not sent to a node without TLS. Logs, files and
+// alloc exec then go through the agent in use, except with a client from GetNodeClient.
+//
 // A call fails with [nomad.ErrRedirect] if it is redirected to another host or port, or from https
 // to http, because the token would go along. So does a write that a redirect would turn into a GET.
 // If config.HttpClient has a CheckRedirect, that function decides instead.

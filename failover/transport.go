@@ -17,8 +17,12 @@ const filesPath = "/v1/client/fs/"
 
 // errAskAgent is a network error, because that makes the official client turn to the agent.
 var errAskAgent = &net.OpError{
-	Op: "dial", Net: "tcp", Err: errors.New("a direct connection to a node requires the token in api.Config"),
+	Op: "dial", Net: "tcp", Err: errors.New("this request must go through the agent, and not directly to the node"),
 }
+
+// A directPolicy decides which requests may bypass a nomad.Client. The Transport of that Client's
+// HTTPClient implements it.
+type directPolicy interface{ AllowDirect(*http.Request) bool }
 
 // A transport sends requests for the agents through a nomad.Client, and all others directly.
 type transport struct {
@@ -26,6 +30,7 @@ type transport struct {
 	agents *http.Client // the HTTPClient of client
 	direct *http.Client // the HTTP client that api.NewClient would have used
 	first  *url.URL     // the first address, which stands for the agent in use
+	policy directPolicy
 
 	// These are set by lookUp.
 	lookupAgent     atomic.Pointer[string] // the address of the agent that answered the last lookup, if any
@@ -35,6 +40,7 @@ type transport struct {
 // newHTTPClient returns a copy of direct that sends requests for the address first through client.
 func newHTTPClient(client *nomad.Client, first *url.URL, direct *http.Client) *http.Client {
 	t := &transport{client: client, agents: client.HTTPClient(), direct: direct, first: first}
+	t.policy = t.agents.Transport.(directPolicy)
 	httpClient := *direct
 	httpClient.Transport = t
 	if direct.CheckRedirect == nil {
@@ -86,6 +92,9 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // beforeDial cannot stop them. They lack the token of an option, and the official client would take
 // the node's refusal for the answer. A node can also report an outdated token with the status 500.
 func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
+	if !t.policy.AllowDirect(req) {
+		return nil, errAskAgent
+	}
 	res, err := cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
 	if err != nil || !t.usesOptionToken.Load() || !strings.HasPrefix(req.URL.Path, filesPath) {
 		return res, err
@@ -109,6 +118,8 @@ func (t *transport) beforeDial(req *http.Request) error {
 	switch {
 	case isWebSocket && isFor(req.URL, t.first):
 		return t.pointAtAgent(req)
+	case !t.policy.AllowDirect(req):
+		return errAskAgent
 	case !isWebSocket && t.usesOptionToken.Load():
 		// The node would refuse the request, and the official client would take that for the answer.
 		return errAskAgent
