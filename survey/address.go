@@ -78,8 +78,9 @@ func (s *settings) guessSchemes(client *nomad.Client) []string {
 	return []string{"http"}
 }
 
-// hasTLSSettings reports whether a Client was configured for TLS. Only such a Client chooses https
-// for an address without a scheme. The copy that shows this sends no request.
+// hasTLSSettings reports whether a Client was configured for TLS, or has an address with https. Only
+// such a Client chooses https for an address without a scheme. The copy that shows this sends no
+// request.
 func hasTLSSettings(client *nomad.Client) bool {
 	schemeless, err := client.With(nomad.WithAddress("nomad.invalid:4646"))
 	return err == nil && isHTTPS(schemeless.Address())

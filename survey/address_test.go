@@ -321,3 +321,16 @@ func TestGuessThatRespondedAsNomadIsReported(t *testing.T) {
 		})
 	})
 }
+
+func TestAddressWithoutScheme(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.TLS())
+		hostAndPort := func(m nomad.Member) string { return strings.TrimPrefix(cluster.URL(m.Name), "https://") }
+		report, err := survey.Run(t.Context(), cluster.Client("server-1"), survey.WithAddress(hostAndPort))
+		require.NoError(t, err)
+		require.Len(t, report.Servers, 3)
+		for _, server := range report.Servers {
+			assert.NoError(t, server.Err)
+		}
+	})
+}

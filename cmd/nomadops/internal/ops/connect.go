@@ -139,13 +139,25 @@ func newClients(vars environment.Variables, options []nomad.Option) ([]*nomad.Cl
 		password, _ := user.Password()
 		options = slices.Insert(slices.Clone(options), 0, nomad.WithBasicAuth(user.Username(), password))
 	}
+	newClient := func(list string) (*nomad.Client, error) {
+		replaced := environment.Variables{}
+		maps.Copy(replaced, vars)
+		replaced["NOMAD_ADDR"] = environment.Flag{Name: source, Value: list}
+		fromVariables := environment.NewOption(replaced).(nomad.Option)
+		return nomad.NewClient(append([]nomad.Option{fromVariables}, options...)...)
+	}
+	if isPartlyWithoutScheme(addresses) {
+		// An address without a scheme takes that of the others, so the library must see them together.
+		all, err := newClient(list)
+		if err != nil {
+			return nil, settingsError(err)
+		}
+		addresses = splitAddresses(strings.Join(all.Addresses(), ","))
+		all.Close()
+	}
 	var clients []*nomad.Client
 	for _, address := range addresses {
-		single := environment.Variables{}
-		maps.Copy(single, vars)
-		single["NOMAD_ADDR"] = environment.Flag{Name: source, Value: address}
-		fromVariables := environment.NewOption(single).(nomad.Option)
-		client, err := nomad.NewClient(append([]nomad.Option{fromVariables}, options...)...)
+		client, err := newClient(address)
 		if err != nil {
 			closeAll(clients)
 			return nil, settingsError(err)
@@ -153,6 +165,21 @@ func newClients(vars environment.Variables, options []nomad.Option) ([]*nomad.Cl
 		clients = append(clients, client)
 	}
 	return clients, nil
+}
+
+// isPartlyWithoutScheme reports whether some of the addresses have a scheme and others have none. It
+// is false if one of them is a socket, which the library does not accept in a list.
+func isPartlyWithoutScheme(addresses []string) bool {
+	withScheme := 0
+	for _, address := range addresses {
+		if strings.HasPrefix(address, "unix://") {
+			return false
+		}
+		if strings.Contains(address, "://") {
+			withScheme++
+		}
+	}
+	return withScheme > 0 && withScheme < len(addresses)
 }
 
 // splitAddresses returns the addresses in a comma-separated list, without duplicates and empty

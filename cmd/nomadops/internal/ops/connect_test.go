@@ -125,3 +125,25 @@ func TestWrongScheme(t *testing.T) {
 		assert.Contains(t, got.out+got.log, "the agent speaks http, not https; use an http:// address")
 	})
 }
+
+func TestAddressTakesSchemeOfList(t *testing.T) {
+	vars := environment.Variables{"NOMAD_ADDR": {Name: "-address", Value: "a.invalid:4646,https://b.invalid:4646,b.invalid:4646"}}
+	clients, err := newClients(vars, nil)
+	require.NoError(t, err)
+	defer closeAll(clients)
+	require.Len(t, clients, 2)
+	assert.Equal(t, "https://a.invalid:4646", clients[0].Address())
+	assert.Equal(t, "https://b.invalid:4646", clients[1].Address())
+}
+
+// The agent of -agent takes https from -address, but speaks http.
+func TestLogsEndAtWrongScheme(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		plain := nomadtest.New(t).Agent("server-1")
+		got := runAs(t, "nomadops", "logs", "-token", "secret", "-address", "https://nomad.invalid",
+			"-agent", strings.TrimPrefix(plain.URL(), "http://"))
+		assert.Equal(t, exitNoResult, got.code)
+		assert.Contains(t, got.log, "the agent speaks http, not https")
+		assert.Empty(t, plain.Requests())
+	})
+}

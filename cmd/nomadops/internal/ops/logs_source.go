@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"errors"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -205,10 +206,12 @@ func (s *logSource) startOnAgentClock(ctx context.Context) (time.Time, error) {
 }
 
 // isRejection reports whether the first request for a log failed in a way that waiting will not fix:
-// the token was refused, or the node does not exist. A server that is not found may only be down.
+// the token was refused, the address has the wrong scheme, or the node does not exist. A server that
+// is not found may only be down.
 func (s *logSource) isRejection(err error) bool {
 	isKnownServer := s.route.status != ""
-	return errors.Is(err, nomad.ErrPermissionDenied) || errors.Is(err, nomad.ErrNotFound) && !isKnownServer
+	isRefused := errors.Is(err, nomad.ErrPermissionDenied) || errors.Is(err, http.ErrSchemeMismatch)
+	return isRefused || errors.Is(err, nomad.ErrNotFound) && !isKnownServer
 }
 
 // reportGaps tells the operator which entries may be missing after the stored log has been read.
