@@ -1,6 +1,7 @@
 package nomad_test
 
 import (
+	"net/http"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -45,4 +46,51 @@ func TestSchemeOfCopy(t *testing.T) {
 			assert.Equal(t, test.want, second.Address(), "a copy of the copy")
 		})
 	}
+}
+
+func TestCredentialsNeedScheme(t *testing.T) {
+	for name, credential := range map[string]nomad.Option{
+		"a token":      nomad.WithToken("token"),
+		"a token file": nomad.WithTokenFile(testkit.WriteFile(t, "token")),
+		"a password":   nomad.WithBasicAuth("user", "password"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, list := range []string{"agent:4646", "10.0.0.1:4646", "127.0.0.1:4646,agent:4646"} {
+				address := nomad.WithAddresses(list)
+				_, inOneStep := nomad.NewClient(address, credential)
+				_, credentialLater := testkit.NewClient(t, address).With(credential)
+				_, addressLater := testkit.NewClient(t, credential).With(address)
+				for _, err := range []error{inOneStep, credentialLater, addressLater} {
+					assert.ErrorIs(t, err, nomad.ErrInvalidArgument, list)
+					assert.ErrorContains(t, err, "begin it with https://, or with http://", list)
+				}
+			}
+
+			for _, list := range []string{"localhost:4646", "127.0.0.2:4646", "[::1]:4646", "http://agent:4646", "http://a,b:4646"} {
+				testkit.NewClient(t, nomad.WithAddresses(list), credential)
+			}
+			testkit.NewClient(t, nomad.WithAddress("agent:4646"), credential, nomad.WithTLS(nomad.TLS{}))
+			_, err := testkit.NewClient(t, nomad.WithAddress("http://a"), credential).With(nomad.WithAddress("b:4646"))
+			assert.NoError(t, err)
+			_, err = testkit.NewClient(t, nomad.WithAddress("a:4646")).With(nomad.WithAddress("http://a:4646"), credential)
+			assert.NoError(t, err)
+		})
+	}
+}
+
+func TestTokenOfRequestNeedsScheme(t *testing.T) {
+	client := testkit.NewClient(t, nomad.WithAddress("agent.invalid:4646"), testkit.WithResponses(func(r *http.Request) (int, http.Header, string) {
+		assert.Empty(t, r.Header.Get("X-Nomad-Token"))
+		return http.StatusOK, nil, "[]"
+	}))
+	require.NoError(t, testkit.Call(t.Context(), client, http.MethodGet, "/v1/jobs", nil, nil, nil))
+
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodDelete, client.Address()+"/v1/job/a", nil)
+	require.NoError(t, err)
+	req.Header.Set("X-Nomad-Token", "token")
+	res, err := client.HTTPClient().Do(req)
+	if !assert.ErrorIs(t, err, nomad.ErrInvalidArgument) {
+		res.Body.Close()
+	}
+	assert.NotErrorIs(t, nomad.Classify(err), nomad.ErrOutcomeUnknown)
 }

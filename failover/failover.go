@@ -94,6 +94,13 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	if conf.SecretID != "" {
+		// The official client adds its token to each request. Report now if they would all be refused.
+		if _, err := client.With(nomad.WithToken("placeholder")); err != nil {
+			client.Close()
+			return nil, err
+		}
+	}
 
 	if conf.HttpClient == nil { // The program's own HTTP client decides by itself whom it trusts.
 		acceptServers(direct.Transport.(*http.Transport).TLSClientConfig)

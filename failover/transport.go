@@ -15,14 +15,15 @@ import (
 // filesPath begins the path of a request for the logs or files of an allocation.
 const filesPath = "/v1/client/fs/"
 
-// errAskAgent is a network error, because that makes the official client turn to the agent.
-var errAskAgent = &net.OpError{
-	Op: "dial", Net: "tcp", Err: errors.New("this request must go through the agent, and not directly to the node"),
-}
+var errLacksToken = errors.New("a direct connection to a node requires the token in api.Config")
+
+// askAgent turns the reason for refusing a direct connection into a network error, because that
+// makes the official client turn to the agent.
+func askAgent(reason error) error { return &net.OpError{Op: "dial", Net: "tcp", Err: reason} }
 
 // A directPolicy decides which requests may bypass a nomad.Client. The Transport of that Client's
 // HTTPClient implements it.
-type directPolicy interface{ AllowDirect(*http.Request) bool }
+type directPolicy interface{ CheckDirect(*http.Request) error }
 
 // A transport sends requests for the agents through a nomad.Client, and all others directly.
 type transport struct {
@@ -92,8 +93,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // beforeDial cannot stop them. They lack the token of an option, and the official client would take
 // the node's refusal for the answer. A node can also report an outdated token with the status 500.
 func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
-	if !t.policy.AllowDirect(req) {
-		return nil, errAskAgent
+	if err := t.policy.CheckDirect(req); err != nil {
+		return nil, askAgent(err)
 	}
 	res, err := cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
 	if err != nil || !t.usesOptionToken.Load() || !strings.HasPrefix(req.URL.Path, filesPath) {
@@ -101,7 +102,7 @@ func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	}
 	if res.StatusCode == http.StatusForbidden || res.StatusCode == http.StatusInternalServerError {
 		res.Body.Close()
-		return nil, errAskAgent
+		return nil, askAgent(errLacksToken)
 	}
 	return res, nil
 }
@@ -114,15 +115,16 @@ func (t *transport) CloseIdleConnections() {
 // beforeDial is called for the requests that bypass RoundTrip, which are the handshakes of WebSockets
 // and the requests for the logs and files on a node.
 func (t *transport) beforeDial(req *http.Request) error {
+	if err := t.policy.CheckDirect(req); err != nil {
+		return askAgent(err)
+	}
 	isWebSocket := req.Header.Get("Upgrade") == "websocket"
 	switch {
 	case isWebSocket && isFor(req.URL, t.first):
 		return t.pointAtAgent(req)
-	case !t.policy.AllowDirect(req):
-		return errAskAgent
 	case !isWebSocket && t.usesOptionToken.Load():
 		// The node would refuse the request, and the official client would take that for the answer.
-		return errAskAgent
+		return askAgent(errLacksToken)
 	}
 	return nil
 }

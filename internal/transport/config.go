@@ -19,6 +19,10 @@ type Config struct {
 	// Socket is the path of a unix socket. If it is set, it is dialed instead of the URL's host.
 	Socket string
 
+	// SchemeErr is not nil if the addresses have http only because the program has named no scheme.
+	// It is the error for a request that carries a token or a password.
+	SchemeErr error
+
 	// Discovery is nil unless WithDiscovery is used.
 	Discovery *Discovery
 

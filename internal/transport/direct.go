@@ -46,16 +46,19 @@ func (t *Transport) sendElsewhere(ctx context.Context, req *request) result {
 	return last
 }
 
-// AllowDirect reports whether the official client may send a request without t. If not, the request
-// must fail with a network error, so that the official client repeats it through its agent.
+// CheckDirect returns an error if the official client must not send a request without t. The request
+// must then fail with a network error, so that the official client repeats it through its agent.
 //
 // The module failover calls this method through an interface, so later versions must keep it.
-func (t *Transport) AllowDirect(httpReq *http.Request) bool {
+func (t *Transport) CheckDirect(httpReq *http.Request) error {
 	head := *httpReq
 	head.Body = nil // newRequest would take over the body, which the caller has yet to send.
 	req := newRequest(t.config, &head, head.URL.EscapedPath(), nil)
 	t.conns.nodeClients.note(req)
-	return !t.canFallBack(req) || !req.losesTLS()
+	if t.canFallBack(req) && req.losesTLS() {
+		return errNodeLacksTLS
+	}
+	return req.checkScheme()
 }
 
 // canFallBack reports whether the official client repeats a request through the Client's agent if
@@ -68,11 +71,6 @@ func (t *Transport) canFallBack(req *request) bool {
 // although the Client's address has https.
 func (r *request) losesTLS() bool {
 	return r.hasCredential() && r.original.URL.Scheme == "http" && r.config.Addresses[0].Scheme == "https"
-}
-
-// hasCredential reports whether the caller has put a token or a password into the request.
-func (r *request) hasCredential() bool {
-	return r.callerToken != "" || r.original.Header.Get("Authorization") != ""
 }
 
 // nodeClients records the hosts at which the program is using a client from the official client's

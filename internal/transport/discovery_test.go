@@ -83,7 +83,7 @@ func sendAndRewriteStatus(next http.RoundTripper, req *http.Request, toHosts *st
 
 // client returns a Client that knows only the agent with number 1.
 func (h *hosts) client(t *testing.T, opts ...nomad.Option) *nomad.Client {
-	all := []nomad.Option{nomad.WithDiscovery(0), nomad.WithAddress("192.0.2.1:4646"), nomad.WithTransport(h.wrap)}
+	all := []nomad.Option{nomad.WithDiscovery(0), nomad.WithAddress("http://192.0.2.1:4646"), nomad.WithTransport(h.wrap)}
 	return testkit.NewClient(t, append(all, opts...)...)
 }
 
@@ -118,7 +118,7 @@ func TestDiscovery(t *testing.T) {
 				if hasTLS {
 					files := cluster.TLS()
 					files.ServerName = "server.global.nomad"
-					opts = append(opts, nomad.WithTLS(files))
+					opts = append(opts, nomad.WithTLS(files), nomad.WithAddress("https://192.0.2.1:4646"))
 				}
 				h := hostsOf(cluster)
 				client := h.client(t, opts...)
@@ -345,7 +345,7 @@ func TestDiscoveryOfCopies(t *testing.T) {
 		client := hostsOf(cluster).client(t)
 		same, err := client.With(nomad.WithNamespace("web"))
 		require.NoError(t, err)
-		direct, err := client.With(nomad.WithAddress("192.0.2.1:4646"))
+		direct, err := client.With(nomad.WithAddress("http://192.0.2.1:4646"))
 		require.NoError(t, err)
 		nameOf(t, client)
 		nameOf(t, direct)
@@ -451,7 +451,7 @@ func TestDiscoveryAfterIdleReplacement(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
 		h := hostsOf(cluster)
 		atServer := h.client(t)
-		atClientAgent := h.client(t, nomad.WithAddress("192.0.2.4:4646"))
+		atClientAgent := h.client(t, nomad.WithAddress("http://192.0.2.4:4646"))
 		require.NoError(t, errorOf(atServer.Agent.Members(t.Context())))
 		require.NoError(t, errorOf(atClientAgent.Agent.Members(t.Context())))
 		h.replace(cluster, []int{2, 3}, func() { time.Sleep(time.Minute) })

@@ -197,7 +197,7 @@ func TestOwnNodeInAnotherCluster(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Both(3))
 		stranger := nomadtest.New(t, nomadtest.Both(1)).Agents()[0]
 		hosts := hostsOf(cluster)
-		client := testkit.NewClient(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0),
+		client := testkit.NewClient(t, nomad.WithAddress("http://192.0.2.1:4646"), nomad.WithDiscovery(0),
 			nomad.WithTransport(hosts.wrap), nomad.WithToken(nomadtest.ManagementToken))
 		require.NoError(t, getPath(t.Context(), client, "/v1/jobs"))
 		cluster.Agents()[0].Stop()

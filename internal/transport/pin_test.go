@@ -244,7 +244,7 @@ func TestAgentCallWaitsForNoProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		cluster.Agent("server-1").Inject(nomadtest.Delay(100 * time.Millisecond))
-		client := testkit.NewClient(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0),
+		client := testkit.NewClient(t, nomad.WithAddress("http://192.0.2.1:4646"), nomad.WithDiscovery(0),
 			nomad.WithTransport(hostsOf(cluster).wrap))
 		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
 		for range 15 {
@@ -267,7 +267,7 @@ func TestAgentCallOfCopyWithPassword(t *testing.T) {
 			}
 			respond(w, r)
 		})
-		client, err := testkit.NewClient(t, nomad.WithAddress("192.0.2.4:4646"), nomad.WithDiscovery(0),
+		client, err := testkit.NewClient(t, nomad.WithAddress("http://192.0.2.4:4646"), nomad.WithDiscovery(0),
 			nomad.WithTransport(hostsOf(cluster).wrap)).With(nomad.WithBasicAuth("user", "secret"))
 		require.NoError(t, err)
 		assert.NoError(t, errorOf(client.Agent.SchedulerConfig(t.Context())))
@@ -290,7 +290,7 @@ func TestAgentCallStaysInTheRegion(t *testing.T) {
 func TestAgentCallFindsDiscoveredServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
-		client := testkit.NewClient(t, nomad.WithAddress("192.0.2.4:4646"), nomad.WithDiscovery(0),
+		client := testkit.NewClient(t, nomad.WithAddress("http://192.0.2.4:4646"), nomad.WithDiscovery(0),
 			nomad.WithTransport(hostsOf(cluster).wrap))
 		config, err := client.Agent.SchedulerConfig(t.Context())
 		require.NoError(t, err)
@@ -387,7 +387,7 @@ func TestStrangerGetsNoHurriedAgentCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
 		h := hostsOf(cluster)
-		client := h.client(t, nomad.WithAddress("192.0.2.4:4646"), nomad.WithToken(nomadtest.ManagementToken))
+		client := h.client(t, nomad.WithAddress("http://192.0.2.4:4646"), nomad.WithToken(nomadtest.ManagementToken))
 		require.NoError(t, errorOf(client.Agent.Members(t.Context())))
 		stranger := h.putStranger(t, 1)
 

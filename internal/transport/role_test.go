@@ -73,7 +73,7 @@ func (s roleScenario) run(t *testing.T, opts ...nomad.Option) string {
 func withHosts(numbers ...int) nomad.Option {
 	var addresses []string
 	for _, n := range numbers {
-		addresses = append(addresses, fmt.Sprintf("192.0.2.%d:4646", n))
+		addresses = append(addresses, fmt.Sprintf("http://192.0.2.%d:4646", n))
 	}
 	return nomad.WithAddresses(addresses...)
 }

@@ -202,9 +202,13 @@ func (w *world) run() {
 // newClients returns a Client, its copy with the second token, and their copies with the new key.
 // They are for all calls, or only for their owner.
 func (w *world) newClients(owner *call) []*nomad.Client {
+	scheme := "http://"
+	if w.hasTLS {
+		scheme = "https://"
+	}
 	var addresses []string
 	for _, h := range w.addresses {
-		addresses = append(addresses, h.ip()+":4646")
+		addresses = append(addresses, scheme+h.ip()+":4646")
 	}
 	options := []nomad.Option{
 		nomad.WithAddresses(addresses...),

@@ -147,3 +147,9 @@ func TestLogsEndAtWrongScheme(t *testing.T) {
 		assert.Empty(t, plain.Requests())
 	})
 }
+
+func TestTokenNeedsScheme(t *testing.T) {
+	got := runAs(t, "nomadops", "status", "-address", "nomad.invalid:4646", "-token", "secret")
+	assert.Equal(t, exitNoResult, got.code)
+	matches(t, got.log, `the address "nomad.invalid:4646" has no scheme.*begin it with https://, or with http://`)
+}
