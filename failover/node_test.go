@@ -82,3 +82,13 @@ func TestNodeClientWithoutTLS(t *testing.T) {
 		}
 	}
 }
+
+func TestLogOfNodeIsNotCached(t *testing.T) {
+	a, node := newAgent(t), startAgent(t)
+	a.node = node.Listener.Addr().String()
+	a.Start()
+	openLog(newClient(t, &api.Config{Address: a.URL}))
+	if r := node.last("/logs/alloc"); r == nil || r.Header.Get("Cache-Control") == "" || r.Header.Get("Cookie") == "" {
+		t.Errorf("the node got %v; want a request with Cache-Control and a cookie", r)
+	}
+}

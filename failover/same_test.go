@@ -100,9 +100,14 @@ func (r blockedReader) Read([]byte) (int, error) {
 	return 0, r.ctx.Err()
 }
 
-// describe returns everything about a request, except for the random key of a WebSocket and the
-// default User-Agent, which names this library.
+// describe returns everything about a request, except for the random key of a WebSocket, the headers
+// that this library adds against caches, and the default User-Agent, which names this library.
 func describe(r *http.Request) string {
+	for name, added := range map[string]string{"Cache-Control": "no-cache, no-store", "Cookie": "nomad-go=no-cache"} {
+		if r.Header.Get(name) == added {
+			r.Header.Del(name)
+		}
+	}
 	r.Header.Del("Sec-WebSocket-Key")
 	if agent := r.UserAgent(); strings.HasPrefix(agent, "nomad-go/") || strings.HasPrefix(agent, "Go-http-client/") {
 		r.Header.Del("User-Agent")

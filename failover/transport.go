@@ -23,7 +23,7 @@ func askAgent(reason error) error { return &net.OpError{Op: "dial", Net: "tcp", 
 
 // A directPolicy decides which requests may bypass a nomad.Client. The Transport of that Client's
 // HTTPClient implements it.
-type directPolicy interface{ CheckDirect(*http.Request) error }
+type directPolicy interface{ PrepareDirect(*http.Request) error }
 
 // A transport sends requests for the agents through a nomad.Client, and all others directly.
 type transport struct {
@@ -93,7 +93,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // beforeDial cannot stop them. They lack the token of an option, and the official client would take
 // the node's refusal for the answer. A node can also report an outdated token with the status 500.
 func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
-	if err := t.policy.CheckDirect(req); err != nil {
+	req = req.Clone(req.Context())
+	if err := t.policy.PrepareDirect(req); err != nil {
 		return nil, askAgent(err)
 	}
 	res, err := cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
@@ -115,7 +116,7 @@ func (t *transport) CloseIdleConnections() {
 // beforeDial is called for the requests that bypass RoundTrip, which are the handshakes of WebSockets
 // and the requests for the logs and files on a node.
 func (t *transport) beforeDial(req *http.Request) error {
-	if err := t.policy.CheckDirect(req); err != nil {
+	if err := t.policy.PrepareDirect(req); err != nil {
 		return askAgent(err)
 	}
 	isWebSocket := req.Header.Get("Upgrade") == "websocket"

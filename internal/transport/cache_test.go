@@ -70,6 +70,7 @@ func TestCacheControl(t *testing.T) {
 				}
 				return res.Body.Close()
 			},
+			want: []string{noCache},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -84,8 +85,38 @@ func TestCacheControl(t *testing.T) {
 	}
 }
 
-// TestCacheControlOfProbes uses an external client, whose own requests have no such header. A probe
-// that a cache answers would keep the Client at a dead agent.
+// TestCookieAgainstCaches checks the cookie for which Varnish passes a request on.
+func TestCookieAgainstCaches(t *testing.T) {
+	const cookie = "nomad-go=no-cache"
+	agent := newRecordingAgent(t, nil)
+	node := newRecordingAgent(t, nil)
+	client := agent.client(t)
+	for _, test := range []struct {
+		to           *recordingAgent
+		method, path string
+		header       http.Header
+		want         string
+	}{
+		{agent, http.MethodGet, "/v1/jobs", nil, cookie},
+		{agent, http.MethodHead, "/v1/jobs", nil, cookie},
+		{agent, http.MethodGet, "/v1/jobs", http.Header{"Cookie": {"session=1"}}, "session=1"},
+		{agent, http.MethodPut, "/v1/system/gc", nil, ""},
+		{node, http.MethodGet, "/v1/client/fs/logs/a", nil, cookie},
+		{node, http.MethodGet, "/another/service", nil, ""},
+	} {
+		_, _, err := send(t, client.HTTPClient(), test.method, test.to.URL+test.path, nil, test.header)
+		require.NoError(t, err)
+		assert.Equal(t, test.want, test.to.last(t).Header.Get("Cookie"), "%s %s", test.method, test.path)
+	}
+
+	require.NoError(t, testkit.Call(t.Context(), client, http.MethodGet, "/v1/jobs", nil, nil, nil))
+	assert.Equal(t, cookie, agent.last(t).Header.Get("Cookie"))
+	require.NoError(t, testkit.Call(t.Context(), agent.client(t, nomad.WithHeader("Cookie", "a=b")), http.MethodGet, "/v1/jobs", nil, nil, nil))
+	assert.Equal(t, []string{"a=b"}, agent.last(t).Header["Cookie"])
+}
+
+// TestCacheControlOfProbes checks the probes, because one that a cache answers would keep the Client
+// at a dead agent.
 func TestCacheControlOfProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))

@@ -46,17 +46,21 @@ func (t *Transport) sendElsewhere(ctx context.Context, req *request) result {
 	return last
 }
 
-// CheckDirect returns an error if the official client must not send a request without t. The request
-// must then fail with a network error, so that the official client repeats it through its agent.
+// PrepareDirect is called before the official client sends a request without t, and can add headers
+// to it. If it returns an error, the request must fail with a network error, so that the official
+// client repeats it through its agent.
 //
 // The module failover calls this method through an interface, so later versions must keep it.
-func (t *Transport) CheckDirect(httpReq *http.Request) error {
+func (t *Transport) PrepareDirect(httpReq *http.Request) error {
 	head := *httpReq
 	head.Body = nil // newRequest would take over the body, which the caller has yet to send.
 	req := newRequest(t.config, &head, head.URL.EscapedPath(), nil)
 	t.conns.nodeClients.note(req)
 	if t.canFallBack(req) && req.losesTLS() {
 		return errNodeLacksTLS
+	}
+	if req.route.triesNodeFirst && req.isStream {
+		forbidCaching(httpReq)
 	}
 	return req.checkScheme()
 }

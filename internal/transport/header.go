@@ -55,6 +55,21 @@ func secretsOf(header http.Header) (secrets []string) {
 	return append(secrets, password)
 }
 
+// forbidCaching adds the headers that keep caches from answering a read, unless the request has them
+// already. Nomad's responses do not forbid caching, and caches know nothing of its ACL token. Varnish
+// ignores Cache-Control in a request, but passes on any request that has a cookie.
+func forbidCaching(req *http.Request) {
+	if req.Method != "" && req.Method != http.MethodGet && req.Method != http.MethodHead {
+		return
+	}
+	if _, has := req.Header["Cache-Control"]; !has {
+		req.Header["Cache-Control"] = []string{"no-cache, no-store"}
+	}
+	if _, has := req.Header["Cookie"]; !has {
+		req.Header["Cookie"] = []string{"nomad-go=no-cache"}
+	}
+}
+
 // hideIdempotencyKey prevents an http.Transport from retrying a write on its own, which it does if
 // the request has an idempotency key header. That is unsafe, because Nomad ignores these headers.
 // They are still sent, but under lowercase names that net/http does not look for.

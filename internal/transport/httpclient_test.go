@@ -167,7 +167,7 @@ func TestHTTPClientRequestsComeUnchanged(t *testing.T) {
 		for name, body := range map[string]io.Reader{
 			"no body": nil, "a body with a known length": strings.NewReader("hello"), "a body that can be read once": struct{ io.Reader }{strings.NewReader("hello")},
 		} {
-			header := http.Header{"X-A": {"1", "2"}, "User-Agent": {"other/1"}, "Accept": {"text/plain"}}
+			header := http.Header{"X-A": {"1", "2"}, "User-Agent": {"other/1"}, "Accept": {"text/plain"}, "Cache-Control": {"max-age=1"}, "Cookie": {"a=b"}}
 			_, _, err := send(t, h, method, agent.URL+uri, body, header)
 			require.NoError(t, err)
 			got := agent.last(t)
