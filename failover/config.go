@@ -166,6 +166,9 @@ func agentAddress(conf *api.Config, address string) string {
 	case u.Scheme == "unix":
 		return "unix://" + u.EscapedPath()
 	case u.Scheme == "http" || u.Scheme == "https":
+		if u.Hostname() == "" && u.Port() != "" {
+			u.Host = "127.0.0.1:" + u.Port() // A port alone leads to the local machine.
+		}
 		// The official client ignores the path and the query of an address.
 		u = &url.URL{Scheme: u.Scheme, User: u.User, Host: u.Host}
 		return strings.ReplaceAll(u.String(), ",", "%2C")

@@ -88,7 +88,7 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	}
 	all := append(configOptions(conf, addresses, direct), opts...)
 	client, err := nomad.NewClient(append(all, nomad.WithTransport(recordLookups))...)
-	if isDropIn && (err != nil || !strings.Contains(conf.Address, "://")) {
+	if isDropIn && (err != nil || !strings.Contains(agentAddress(conf, conf.Address), "://")) {
 		return api.NewClient(conf)
 	}
 	if err != nil {

@@ -192,3 +192,30 @@ func TestRedirectToAnotherHostIsRefused(t *testing.T) {
 		}
 	}
 }
+
+// The official client accepts these addresses, although package nomad does not. That a redirected
+// write fails shows that they do not get the plain official client.
+func TestUnusualAddresses(t *testing.T) {
+	redirect := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/login" {
+			http.Redirect(w, r, "/login", http.StatusFound)
+		}
+	})
+	check := func(t *testing.T, address string) {
+		if err := deleteToken(newClient(t, &api.Config{Address: address})); !errors.Is(err, nomad.ErrRedirect) {
+			t.Errorf("error = %v; want ErrRedirect", err)
+		}
+	}
+	t.Run("no host", func(t *testing.T) {
+		gateway := httptest.NewServer(redirect)
+		defer gateway.Close()
+		check(t, strings.Replace(gateway.URL, "127.0.0.1", "", 1))
+	})
+	t.Run("a socket with one slash", func(t *testing.T) {
+		listener, path := listenOnSocket(t)
+		gateway := &http.Server{Handler: redirect}
+		go gateway.Serve(listener)
+		defer gateway.Close()
+		check(t, "unix:"+path)
+	})
+}
