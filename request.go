@@ -98,9 +98,6 @@ func (c *Client) do(ctx context.Context, r *request, out any) (*http.Response, e
 	if err := r.endpoint.decodeResponse(res, r.call.Body(), r.call.MaxSize, out); err != nil {
 		return nil, r.error(err)
 	}
-	if err := r.call.CheckEmptyResponse(ctx); err != nil {
-		return nil, r.error(err)
-	}
 	return res, nil
 }
 
