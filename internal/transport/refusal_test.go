@@ -230,6 +230,25 @@ func TestFailedServerIsNotMissing(t *testing.T) {
 	})
 }
 
+func TestFailedServerWithUnusualName(t *testing.T) {
+	for name, opts := range map[string][]nomad.Option{
+		"rack 7":  nil,
+		"nomad-4": {nomad.WithBasicAuth("user", "nomad")}, // The password is redacted in messages.
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
+			cluster.AddServer(name).Stop()
+			client := cluster.Client("server-1", opts...)
+			require.NoError(t, getPath(t.Context(), client, "/v1/regions"))
+			_, err := client.Agent.Host(t.Context(), nomad.OnServer(name+".global"))
+			assert.ErrorIs(t, err, nomad.ErrUnavailable, name)
+			assert.NotErrorIs(t, err, nomad.ErrNotFound, name)
+			_, err = client.Agent.Host(t.Context(), nomad.OnServer(name+"0.global"))
+			assert.ErrorIs(t, err, nomad.ErrNotFound, name)
+		})
+	}
+}
+
 // A copy whose token cannot read the members must not spoil the answer for the others.
 func TestMembersOfAnotherCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
