@@ -131,7 +131,10 @@ func (e LogEntry) String() string {
 func parseEntry(line string) LogEntry {
 	// journalctl prefixes each line with the date, the host and "process[pid]: ". The date can be
 	// in any language, so look only for the end of the prefix.
-	_, inJournal, _ := strings.Cut(line, "]: ")
+	var inJournal string
+	if !isIndented(line) {
+		_, inJournal, _ = strings.Cut(line, "]: ")
+	}
 	for _, text := range []string{line, inJournal} {
 		parse := parseText
 		text = strings.TrimLeft(text, " ")
@@ -143,6 +146,13 @@ func parseEntry(line string) LogEntry {
 		}
 	}
 	return LogEntry{Message: line}
+}
+
+// isIndented reports whether a line begins with white space, so that it has no prefix of journalctl.
+// One space before a digit does not count, because that is how a date begins in Japanese or Korean.
+func isIndented(line string) bool {
+	beginsWithDate := len(line) > 1 && '0' <= line[1] && line[1] <= '9'
+	return strings.HasPrefix(line, "\t") || strings.HasPrefix(line, " ") && !beginsWithDate
 }
 
 var textLevels = map[string]LogLevel{"[TRACE": LevelTrace, "[DEBUG": LevelDebug, "[INFO": LevelInfo, "[WARN": LevelWarn, "[ERROR": LevelError}

@@ -10,14 +10,18 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
+// journalPrefix matches what journalctl puts before a line, without the final space. An indented line
+// has no such prefix, but in some languages the date begins with a space and a digit.
+const journalPrefix = `(?:\S| \d)[^\]]*\]:`
+
 var (
 	// continuedValue matches the prefix that Nomad's logger puts on each line of a multi-line value,
 	// and any prefix that journalctl has put before it. Such lines follow a line like "args=".
-	continuedValue = regexp.MustCompile(`^(?:[^\]]*\]:)?\s+\|`)
+	continuedValue = regexp.MustCompile(`^(?:` + journalPrefix + `)?\s+\|`)
 
 	// multilineField matches the line that begins a multi-line value, such as "error=". It does not
 	// match that line in syslog's copy of an entry, which journalctl indents further.
-	multilineField = regexp.MustCompile(`^(?:[^\]]*\]: )?  [\w.-]+=$`)
+	multilineField = regexp.MustCompile(`^(?:` + journalPrefix + ` )?  [\w.-]+=$`)
 
 	// notAPiece matches lines of a journal that have no level, but do not continue a split line: a
 	// line of systemd, the beginning of a crash, a notice such as "==> Caught signal", and the error

@@ -187,6 +187,16 @@ func TestRedactLog(t *testing.T) {
 		"  error=", "  | refused", "-----BEGIN EC PRIVATE KEY-----", "<redacted>", "<redacted>", "panic", "[INFO]  a: args=<redacted> n=7 url=http://<redacted>@host"}, got)
 }
 
+// TestRedactLinesLikeAJournal has a script whose lines contain what ends the prefix of journalctl.
+func TestRedactLinesLikeAJournal(t *testing.T) {
+	var state multilineState
+	var got []string
+	for _, line := range []string{"  args=", "  | XX]: | XX", "  | XX]:   name=", "  | XX", " 1月 02 15:04:05 host nomad[1]:   | XX"} {
+		got = append(got, redactor{}.entry(nomad.LogEntry{Message: line}, &state).Message)
+	}
+	assert.Equal(t, []string{"  args=", "  | <redacted>", "  | <redacted>", "  | <redacted>", " 1月 02 15:04:05 host nomad[1]:   | <redacted>"}, got)
+}
+
 // TestRedactCommandLines has the fields of a log in JSON, and the arguments of a script in a message of several lines.
 func TestRedactCommandLines(t *testing.T) {
 	var lines multilineState
