@@ -2,6 +2,7 @@ package nomad
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -45,8 +46,7 @@ type ProfileOptions struct {
 	// GC runs a garbage collection before ProfileHeap is taken.
 	GC bool
 
-	// Target is the agent to profile. By default a server profiles itself, and a client agent
-	// profiles a server. Use OnNode to profile the client agent itself.
+	// Target is the agent to profile. The default is the agent that receives the request.
 	Target Target
 }
 
@@ -61,7 +61,8 @@ var profileEndpoint = &endpoint{name: "Profile", method: http.MethodGet, path: "
 // which also covers reading the result.
 //
 // The call goes to the agent in use, and fails over only if that agent has not received it. Set a
-// [Target] to profile one particular agent.
+// [Target] to profile one particular agent. Without one, the call begins with [Agent.Self], because a
+// client agent must name its own node. If Self is blocked at a client agent, so is this call.
 //
 // It requires the ACL capability agent:write. On a cluster without ACLs it requires the setting
 // enable_debug on the target instead.
@@ -90,7 +91,14 @@ func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser
 	if opts.GC {
 		query.Set("gc", "1")
 	}
-	if err := opts.Target.addTo("Profile", query); err != nil {
+	target := opts.Target
+	if target == (Target{}) {
+		var err error
+		if target, err = a.client.ownProfileTarget(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := target.addTo("Profile", query); err != nil {
 		return nil, err
 	}
 	ep := *profileEndpoint
@@ -106,4 +114,19 @@ func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser
 		return nil, err
 	}
 	return s, nil
+}
+
+// ownProfileTarget returns the target with which the agent in use profiles itself. A server needs
+// none, but a client agent would pass a request without a target on to a server.
+func (c *Client) ownProfileTarget(ctx context.Context) (Target, error) {
+	r := c.newRequest(selfEndpoint, nil)
+	self, err := get[Self](ctx, c, r)
+	switch {
+	case err == nil && self.Member.Status == StatusNone:
+		return OnNode(self.Stats.NodeID()), nil
+	case err != nil && (errors.Is(err, ErrUnavailable) || r.call.IsAtClientAgent(ctx)):
+		return Target{}, err
+	}
+	// The agent is a server, or nothing can be known. A proxy may allow only profiles.
+	return Target{}, nil
 }

@@ -358,13 +358,13 @@ func TestProfileTime(t *testing.T) {
 }
 
 func TestProfileGC(t *testing.T) {
-	for gc, want := range map[bool]string{false: "", true: "gc=1"} {
+	for gc, want := range map[bool]string{false: "node_id=n", true: "gc=1&node_id=n"} {
 		var queries []string
 		client := testkit.NewClient(t, testkit.WithResponses(func(r *http.Request) (int, http.Header, string) {
 			queries = append(queries, r.URL.RawQuery)
 			return http.StatusOK, http.Header{}, "profile"
 		}))
-		profile, err := client.Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileHeap, GC: gc})
+		profile, err := client.Agent.Profile(t.Context(), nomad.ProfileOptions{Type: nomad.ProfileHeap, GC: gc, Target: nomad.OnNode("n")})
 		require.NoError(t, err)
 		require.NoError(t, profile.Close())
 		assert.Equal(t, []string{want}, queries)

@@ -454,7 +454,7 @@ func TestStreamErrorsNameRequestOnce(t *testing.T) {
 			ctx := t.Context()
 			check(test.live, read(client.Agent.Monitor(ctx, nomad.MonitorOptions{Target: nomad.OnNode("id")})))
 			check(test.stored, read(client.Agent.MonitorExport(ctx, nomad.MonitorExportOptions{OnDisk: true})))
-			check(test.profile, read(client.Agent.Profile(ctx, nomad.ProfileOptions{Type: nomad.ProfileHeap})))
+			check(test.profile, read(client.Agent.Profile(ctx, nomad.ProfileOptions{Type: nomad.ProfileHeap, Target: nomad.OnServer("a.global")})))
 		})
 	}
 }

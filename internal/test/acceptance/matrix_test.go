@@ -89,7 +89,7 @@ var matrixCalls = []matrixCall{
 		return drain(log, err)
 	}},
 	{"Profile", raw, "\x1f\x8bprofile", func(ctx context.Context, c *nomad.Client) error {
-		profile, err := c.Agent.Profile(ctx, nomad.ProfileOptions{Type: nomad.ProfileHeap})
+		profile, err := c.Agent.Profile(ctx, nomad.ProfileOptions{Type: nomad.ProfileHeap, Target: nomad.OnServer("a.global")})
 		return drain(profile, err)
 	}},
 	{"Schedulers", object, `{"server_id":"a","schedulers":[]}`, get((*nomad.Agent).Schedulers)},

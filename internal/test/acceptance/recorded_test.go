@@ -103,6 +103,10 @@ func replay(t *testing.T, x wire.Exchange, known bool) (any, error) {
 			http.Error(w, "Permission denied", http.StatusForbidden)
 			return
 		}
+		if strings.HasPrefix(x.Endpoint(), "pprof/") && r.URL.Path == "/v1/agent/self" { // requested before a profile
+			io.WriteString(w, selfJSON)
+			return
+		}
 		assert.Equal(t, x.URL().Path, r.URL.Path)
 		assert.Equal(t, recorded, r.URL.Query())
 		if x.Token != "" && x.Token != "anonymous" {
