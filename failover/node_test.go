@@ -22,10 +22,14 @@ func startGatewayAndNode(t *testing.T) (gateway, node *agent) {
 }
 
 // openLog opens the log of a task, and closes it again.
-func openLog(client *api.Client) {
+func openLog(client *api.Client) error {
 	cancel := make(chan struct{})
 	defer close(cancel)
-	client.AllocFS().Logs(alloc, false, "task", "stdout", api.OriginStart, 0, cancel, nil)
+	frames, errs := client.AllocFS().Logs(alloc, false, "task", "stdout", api.OriginStart, 0, cancel, nil)
+	if frames == nil {
+		return <-errs
+	}
+	return nil
 }
 
 func TestTokenStaysOnHTTPS(t *testing.T) {

@@ -68,11 +68,7 @@ func (s *site) observe(t *testing.T, client *api.Client) []string {
 	note("read", err)
 	_, err = client.Raw().Write("/v1/system/gc", "body", nil, nil)
 	note("write", err)
-	file, err := client.AllocFS().Cat(alloc, "file", nil)
-	if err == nil {
-		file.Close()
-	}
-	note("file from the node", err)
+	note("log from the node", openLog(client))
 	_, err = tryExec(t.Context(), client)
 	note("WebSocket to the node", err)
 	_, err = client.Allocations().Exec(t.Context(), &api.Allocation{ID: "alloc", NodeID: "unknown"},

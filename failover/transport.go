@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/nomad-go/nomad"
@@ -23,7 +24,9 @@ func askAgent(reason error) error { return &net.OpError{Op: "dial", Net: "tcp", 
 
 // A directPolicy decides which requests may bypass a nomad.Client. The Transport of that Client's
 // HTTPClient implements it.
-type directPolicy interface{ PrepareDirect(*http.Request) error }
+type directPolicy interface {
+	PrepareDirect(*http.Request) (canFallBack bool, err error)
+}
 
 // A transport sends requests for the agents through a nomad.Client, and all others directly.
 type transport struct {
@@ -32,6 +35,10 @@ type transport struct {
 	direct *http.Client // the HTTP client that api.NewClient would have used
 	first  *url.URL     // the first address, which stands for the agent in use
 	policy directPolicy
+
+	// nodeOfFile maps the path of a request for a file to a nodeAddress, from the refusal of that
+	// request until the official client repeats it.
+	nodeOfFile sync.Map
 
 	// These are set by lookUp.
 	lookupAgent     atomic.Pointer[string] // the address of the agent that answered the last lookup, if any
@@ -84,6 +91,11 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if isLookup(req) {
 		return t.lookUp(req)
 	}
+	if readsFile(req) {
+		if res := t.readFromNode(req); res != nil {
+			return res, nil
+		}
+	}
 	return t.agents.Transport.RoundTrip(req)
 }
 
@@ -94,8 +106,8 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // the node's refusal for the answer. A node can also report an outdated token with the status 500.
 func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	req = req.Clone(req.Context())
-	if err := t.policy.PrepareDirect(req); err != nil {
-		return nil, askAgent(err)
+	if err := t.prepareDirect(req); err != nil {
+		return nil, err
 	}
 	res, err := cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
 	if err != nil || !t.usesOptionToken.Load() || !strings.HasPrefix(req.URL.Path, filesPath) {
@@ -108,6 +120,21 @@ func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
+// prepareDirect returns a network error if a request must not bypass the nomad.Client.
+func (t *transport) prepareDirect(req *http.Request) error {
+	canFallBack, err := t.policy.PrepareDirect(req)
+	if err != nil {
+		return askAgent(err)
+	}
+	if canFallBack && readsFile(req) {
+		if !isFor(req.URL, t.first) {
+			t.nodeOfFile.Store(req.URL.Path, nodeAddress{req.URL.Scheme, req.URL.Host})
+		}
+		return askAgent(errNeedsCheck)
+	}
+	return nil
+}
+
 func (t *transport) CloseIdleConnections() {
 	t.agents.CloseIdleConnections()
 	t.direct.CloseIdleConnections()
@@ -116,8 +143,8 @@ func (t *transport) CloseIdleConnections() {
 // beforeDial is called for the requests that bypass RoundTrip, which are the handshakes of WebSockets
 // and the requests for the logs and files on a node.
 func (t *transport) beforeDial(req *http.Request) error {
-	if err := t.policy.PrepareDirect(req); err != nil {
-		return askAgent(err)
+	if err := t.prepareDirect(req); err != nil {
+		return err
 	}
 	isWebSocket := req.Header.Get("Upgrade") == "websocket"
 	switch {

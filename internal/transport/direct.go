@@ -48,21 +48,22 @@ func (t *Transport) sendElsewhere(ctx context.Context, req *request) result {
 
 // PrepareDirect is called before the official client sends a request without t, and can add headers
 // to it. If it returns an error, the request must fail with a network error, so that the official
-// client repeats it through its agent.
+// client repeats it through its agent. canFallBack says whether the official client would do that.
 //
 // The module failover calls this method through an interface, so later versions must keep it.
-func (t *Transport) PrepareDirect(httpReq *http.Request) error {
+func (t *Transport) PrepareDirect(httpReq *http.Request) (canFallBack bool, err error) {
 	head := *httpReq
 	head.Body = nil // newRequest would take over the body, which the caller has yet to send.
 	req := newRequest(t.config, &head, head.URL.EscapedPath(), nil)
 	t.conns.nodeClients.note(req)
-	if t.canFallBack(req) && req.losesTLS() {
-		return errNodeLacksTLS
+	canFallBack = t.canFallBack(req)
+	if canFallBack && req.losesTLS() {
+		return canFallBack, errNodeLacksTLS
 	}
 	if req.route.triesNodeFirst && req.isStream {
 		forbidCaching(httpReq)
 	}
-	return req.checkScheme()
+	return canFallBack, req.checkScheme()
 }
 
 // canFallBack reports whether the official client repeats a request through the Client's agent if

@@ -93,6 +93,8 @@ func TestRoutes(t *testing.T) {
 		"GET /v1/agent/monitor/export?follow=true": stream,
 		"GET /v1/client/fs/stream/1":               stream,
 		"GET /v1/client/fs/cat/1":                  stream,
+		"GET /v1/client/fs/readat/1":               stream,
+		"GET /v1/client/fs/logs/1":                 stream,
 		"GET /v1/client/allocation/1/snapshot":     stream,
 	} {
 		method, target, _ := strings.Cut(request, " ")
