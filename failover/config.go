@@ -139,7 +139,12 @@ func configOptions(conf *api.Config, addresses []string, direct *http.Client) []
 	for _, address := range addresses {
 		agents = append(agents, agentAddress(conf, address))
 	}
-	opts := append(headerOptions(conf), nomad.WithAddresses(agents...), nomad.WithCompression(true))
+	return slices.Concat(headerOptions(conf), []nomad.Option{nomad.WithAddresses(agents...)}, connectionOptions(conf, direct))
+}
+
+// connectionOptions returns those of the configOptions that hold no address and no credentials.
+func connectionOptions(conf *api.Config, direct *http.Client) []nomad.Option {
+	opts := []nomad.Option{nomad.WithCompression(true)}
 	// The official client applies the Timeout of an HTTP client to each call by itself. That Timeout
 	// must not also decide how long retries go on.
 	opts = append(opts, nomad.WithTimeout(nomad.DefaultTimeout))

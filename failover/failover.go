@@ -101,6 +101,11 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 			return nil, err
 		}
 	}
+	// A node must get nothing that an option adds for the agents, such as the header of a wrapper.
+	nodes, err := nomad.NewClient(append(connectionOptions(conf, direct), nomad.WithAddress("http://nomad.invalid"))...)
+	if err != nil {
+		return nil, err
+	}
 
 	if conf.HttpClient == nil { // The program's own HTTP client decides by itself whom it trusts.
 		acceptServers(direct.Transport.(*http.Transport).TLSClientConfig)
@@ -118,7 +123,7 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	if !leadsTo(conf, first) {
 		conf.Address = address
 	}
-	conf.HttpClient = newHTTPClient(client, first, direct)
+	conf.HttpClient = newHTTPClient(client, nodes, first, direct)
 	return api.NewClient(conf)
 }
 

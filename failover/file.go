@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
-// This file makes the requests for a file pass through the nomad.Client, which detects an error in
+// This file makes the requests for a file pass through a nomad.Client, which detects an error in
 // place of the content. The official client sends them to the node with a transport of its own. That
 // request is refused, and when the official client turns to its agent, the node is asked first.
 
@@ -26,6 +26,18 @@ func readsFile(req *http.Request) bool {
 
 // A nodeAddress is the scheme and the host of a node's HTTP API.
 type nodeAddress struct{ scheme, host string }
+
+// divertFile refuses a request for a file that would bypass RoundTrip, and remembers its node. It lets
+// the request pass if its repetition would bypass RoundTrip too.
+func (t *transport) divertFile(req *http.Request, canFallBack bool) error {
+	if _, isCloned := t.clonedFor.Load(req.URL.Host); isCloned && !canFallBack {
+		return nil
+	}
+	if !isFor(req.URL, t.first) {
+		t.nodeOfFile.Store(req.URL.Path, nodeAddress{req.URL.Scheme, req.URL.Host})
+	}
+	return askAgent(errNeedsCheck)
+}
 
 // readFromNode sends a request for a file to the node for which the official client had meant it. It
 // returns nil if there is no such node or it does not send the file, so that the agent must be asked.
@@ -54,7 +66,7 @@ func (t *transport) readFromNode(req *http.Request) *http.Response {
 			direct.Header[name] = values
 		}
 	}
-	res, err := t.agents.Transport.RoundTrip(direct)
+	res, err := t.nodes.Transport.RoundTrip(direct)
 	if err != nil {
 		cancel()
 		return nil

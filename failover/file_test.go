@@ -2,6 +2,7 @@ package failover_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -11,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/nomad-go/nomad"
 )
 
 // serveFiles responds as Nomad does for an allocation whose only file is named "file". It passes
@@ -100,12 +103,45 @@ func TestUnreachableNode(t *testing.T) {
 	}
 }
 
-func TestNodeGetsNoHeaderOfTheConfig(t *testing.T) {
+func TestNodeGetsNoHeaderForTheAgents(t *testing.T) {
+	defer func(original time.Duration) { api.ClientConnTimeout = original }(api.ClientConnTimeout)
+	api.ClientConnTimeout = time.Minute
 	a, node := newAgent(t), startAgent(t)
 	a.node = node.Listener.Addr().String()
 	a.Start()
-	cat(t, newClient(t, &api.Config{Address: a.URL, Headers: http.Header{"X-Key": {"for the proxy"}}}))
-	if a.last("/cat/alloc") == nil || node.last("") != nil {
-		t.Error("the file was not read through the agent")
+	wrapper := nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			r.Header.Set("X-Wrapper", "for the proxy")
+			return next.RoundTrip(r)
+		})
+	})
+	config := &api.Config{Address: a.URL, Headers: http.Header{"X-Config": {"for the proxy"}}}
+	cat(t, newClient(t, config, wrapper, nomad.WithHeader("X-Option", "for the proxy")))
+	for _, path := range []string{"/stat/alloc", "/cat/alloc"} {
+		if r := node.last(path); r == nil || strings.Contains(fmt.Sprint(r.Header), "for the proxy") {
+			t.Errorf("the node got %v for %s; want a request without the proxy's headers", r, path)
+		}
+	}
+}
+
+func TestFilesOfNodeClientAreChecked(t *testing.T) {
+	a, node := newAgent(t), newAgent(t)
+	for _, each := range []*agent{a, node} {
+		each.node = node.Listener.Addr().String()
+		each.Config.Handler = serveFiles(each, "some text")
+		each.Start()
+	}
+	client := newClient(t, &api.Config{Address: a.URL})
+	nodeClient, err := client.GetNodeClient("node", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, each := range []*api.Client{nodeClient, client} {
+		if got, err := readFile(each, "file"); got != "some text" || err != nil {
+			t.Errorf("the file = %q, %v", got, err)
+		}
+		if got, err := readFile(each, "missing"); err == nil {
+			t.Errorf("the missing file has the content %q", got)
+		}
 	}
 }

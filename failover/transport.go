@@ -32,6 +32,7 @@ type directPolicy interface {
 type transport struct {
 	client *nomad.Client
 	agents *http.Client // the HTTPClient of client
+	nodes  *http.Client // reads files from nodes, without the Client's options
 	direct *http.Client // the HTTP client that api.NewClient would have used
 	first  *url.URL     // the first address, which stands for the agent in use
 	policy directPolicy
@@ -40,14 +41,19 @@ type transport struct {
 	// request until the official client repeats it.
 	nodeOfFile sync.Map
 
+	// clonedFor holds the hosts of the clients from GetNodeClientWithTimeout, whose requests all bypass
+	// RoundTrip.
+	clonedFor sync.Map
+
 	// These are set by lookUp.
 	lookupAgent     atomic.Pointer[string] // the address of the agent that answered the last lookup, if any
 	usesOptionToken atomic.Bool            // whether a lookup was ever sent with the token of an option
 }
 
-// newHTTPClient returns a copy of direct that sends requests for the address first through client.
-func newHTTPClient(client *nomad.Client, first *url.URL, direct *http.Client) *http.Client {
-	t := &transport{client: client, agents: client.HTTPClient(), direct: direct, first: first}
+// newHTTPClient returns a copy of direct that sends requests for the address first through client,
+// and those for the files on nodes through nodes.
+func newHTTPClient(client, nodes *nomad.Client, first *url.URL, direct *http.Client) *http.Client {
+	t := &transport{client: client, agents: client.HTTPClient(), nodes: nodes.HTTPClient(), direct: direct, first: first}
 	t.policy = t.agents.Transport.(directPolicy)
 	httpClient := *direct
 	httpClient.Transport = t
@@ -106,10 +112,15 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // the node's refusal for the answer. A node can also report an outdated token with the status 500.
 func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	req = req.Clone(req.Context())
-	if err := t.prepareDirect(req); err != nil {
-		return nil, err
+	if _, err := t.policy.PrepareDirect(req); err != nil {
+		return nil, askAgent(err)
 	}
-	res, err := cmp.Or(t.direct.Transport, http.DefaultTransport).RoundTrip(req)
+	next := cmp.Or(t.direct.Transport, http.DefaultTransport)
+	if readsFile(req) {
+		t.nodeOfFile.Delete(req.URL.Path) // A client from GetNodeClient falls back to its own node.
+		next = t.nodes.Transport
+	}
+	res, err := next.RoundTrip(req)
 	if err != nil || !t.usesOptionToken.Load() || !strings.HasPrefix(req.URL.Path, filesPath) {
 		return res, err
 	}
@@ -120,31 +131,21 @@ func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-// prepareDirect returns a network error if a request must not bypass the nomad.Client.
-func (t *transport) prepareDirect(req *http.Request) error {
-	canFallBack, err := t.policy.PrepareDirect(req)
-	if err != nil {
-		return askAgent(err)
-	}
-	if canFallBack && readsFile(req) {
-		if !isFor(req.URL, t.first) {
-			t.nodeOfFile.Store(req.URL.Path, nodeAddress{req.URL.Scheme, req.URL.Host})
-		}
-		return askAgent(errNeedsCheck)
-	}
-	return nil
-}
-
 func (t *transport) CloseIdleConnections() {
 	t.agents.CloseIdleConnections()
+	t.nodes.CloseIdleConnections()
 	t.direct.CloseIdleConnections()
 }
 
 // beforeDial is called for the requests that bypass RoundTrip, which are the handshakes of WebSockets
 // and the requests for the logs and files on a node.
 func (t *transport) beforeDial(req *http.Request) error {
-	if err := t.prepareDirect(req); err != nil {
-		return err
+	canFallBack, err := t.policy.PrepareDirect(req)
+	if err != nil {
+		return askAgent(err)
+	}
+	if isLookup(req) {
+		t.clonedFor.Store(req.URL.Host, true)
 	}
 	isWebSocket := req.Header.Get("Upgrade") == "websocket"
 	switch {
@@ -153,6 +154,8 @@ func (t *transport) beforeDial(req *http.Request) error {
 	case !isWebSocket && t.usesOptionToken.Load():
 		// The node would refuse the request, and the official client would take that for the answer.
 		return askAgent(errLacksToken)
+	case readsFile(req):
+		return t.divertFile(req, canFallBack)
 	}
 	return nil
 }

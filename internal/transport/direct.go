@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"maps"
 	"net/http"
@@ -69,7 +70,7 @@ func (t *Transport) PrepareDirect(httpReq *http.Request) (canFallBack bool, err 
 // canFallBack reports whether the official client repeats a request through the Client's agent if
 // it cannot send the request to a node.
 func (t *Transport) canFallBack(req *request) bool {
-	return req.route.triesNodeFirst && !t.conns.nodeClients.has(req.original.URL.Host)
+	return req.route.triesNodeFirst && !t.conns.nodeClients.has(req)
 }
 
 // losesTLS reports whether the request has a token or a password, and would go out without TLS
@@ -82,10 +83,22 @@ func (r *request) losesTLS() bool {
 // GetNodeClient. Such a client has no other agent to fall back to.
 //
 // The official client looks up a node at its own address just before each request that it sends to
-// that node. A lookup at another host than the Client's agents therefore shows such a client.
+// that node. A lookup at another host than the Client's agents therefore shows such a client. Another
+// client's request is taken for its own only if the lookup has shown the same credentials to that host.
 type nodeClients struct {
 	mu         sync.Mutex
-	lookedUpAt map[string]time.Time
+	lookedUpAt map[nodeClient]time.Time
+}
+
+// A nodeClient identifies a client by its host and a hash of its credentials.
+type nodeClient struct {
+	host        string
+	credentials [sha256.Size]byte
+}
+
+func nodeClientOf(req *request) nodeClient {
+	credentials := req.callerToken + "\n" + req.original.Header.Get("Authorization")
+	return nodeClient{req.original.URL.Host, sha256.Sum256([]byte(credentials))}
 }
 
 // nodeClientMemory is how long a host is remembered after a lookup.
@@ -99,16 +112,17 @@ func (n *nodeClients) note(req *request) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.lookedUpAt == nil {
-		n.lookedUpAt = map[string]time.Time{}
+		n.lookedUpAt = map[nodeClient]time.Time{}
 	}
-	maps.DeleteFunc(n.lookedUpAt, func(_ string, at time.Time) bool { return time.Since(at) > nodeClientMemory })
-	n.lookedUpAt[req.original.URL.Host] = time.Now()
+	maps.DeleteFunc(n.lookedUpAt, func(_ nodeClient, at time.Time) bool { return time.Since(at) > nodeClientMemory })
+	n.lookedUpAt[nodeClientOf(req)] = time.Now()
 }
 
-// has reports whether the program has recently looked up a node at host.
-func (n *nodeClients) has(host string) bool {
+// has reports whether the program has recently looked up a node at the host of a request, with the
+// same credentials.
+func (n *nodeClients) has(req *request) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	at, ok := n.lookedUpAt[host]
+	at, ok := n.lookedUpAt[nodeClientOf(req)]
 	return ok && time.Since(at) <= nodeClientMemory
 }

@@ -61,6 +61,8 @@ func TestNodeClientKeepsItsHost(t *testing.T) {
 		require.NoError(t, ask("http://node.invalid/v1/node/n"))
 		assert.NoError(t, ask("http://node.invalid/v1/client/fs/logs/a"))
 		assert.Error(t, ask("http://other.invalid/v1/client/fs/logs/a"))
+		_, _, err := send(t, client, http.MethodGet, "http://node.invalid/v1/client/fs/logs/a", nil, http.Header{"X-Nomad-Token": {"another"}})
+		assert.Error(t, err, "the node has not seen this token")
 
 		time.Sleep(2 * time.Minute)
 		assert.Error(t, ask("http://node.invalid/v1/client/fs/logs/a"))
