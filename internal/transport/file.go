@@ -149,14 +149,18 @@ func (a *attempt) lacksStat(response *StatusError) bool {
 	switch {
 	case response.StatusCode == http.StatusNotImplemented:
 		return true
-	case response.hasMark, response.StatusCode >= http.StatusInternalServerError, response.Is(ErrUnavailable):
+	case response.hasMark, response.Is(ErrUnavailable):
 		return false
 	case a.agent == nil || a.agent.hasMark.Load():
 		return true
 	}
-	// This address never sends the mark, so only the message can show that it is not Nomad's.
-	return response.Message == "" || response.Message == noRoute || strings.HasPrefix(response.Message, "<")
+	// This address never sends the mark, so only the message can show that it is Nomad's.
+	return !statRefusal.MatchString(response.Message)
 }
+
+// statRefusal matches the messages with which Nomad refuses to describe a file.
+var statRefusal = regexp.MustCompile(`rpc error|no such file|cannot find the|not a directory|Unknown allocation|` +
+	`escapes the alloc|[Pp]ermission denied$|ACL token`)
 
 // begin checks a successful response. A short body is checked at once, so that the call itself fails
 // and can be retried. A longer one is checked when the caller has read it to its end.
@@ -241,6 +245,9 @@ func (c *fileCheck) verify(length int64) error {
 	switch {
 	case c.attempt.ctx.Err() != nil:
 		return Cause(c.attempt.ctx)
+	case length > max(c.want, maxMessage) && errors.Is(err, ErrNotFound) && !errors.Is(err, ErrUnavailable):
+		// The file has grown before it was read, and has been rotated away since.
+		return nil
 	case err != nil:
 		// The error is not wrapped, because it says nothing about the meaning of this failure.
 		reason = errors.New(c.attempt.request.redact(err.Error()))
