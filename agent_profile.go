@@ -124,9 +124,13 @@ func (c *Client) ownProfileTarget(ctx context.Context) (Target, error) {
 	switch {
 	case err == nil && self.Member.Status == StatusNone:
 		return OnNode(self.Stats.NodeID()), nil
-	case err != nil && (errors.Is(err, ErrUnavailable) || r.call.IsAtClientAgent(ctx)):
+	case err == nil:
+		return Target{}, nil
+	}
+	// A proxy may allow only profiles, and a server that hangs in Self may still send one.
+	role := Role(r.call.RoleOfAgent(ctx))
+	if role == RoleClient || role == "" && errors.Is(err, ErrUnavailable) {
 		return Target{}, err
 	}
-	// The agent is a server, or nothing can be known. A proxy may allow only profiles.
 	return Target{}, nil
 }

@@ -1,6 +1,7 @@
 package nomad_test
 
 import (
+	"context"
 	"io"
 	"testing"
 	"testing/synctest"
@@ -39,16 +40,22 @@ func TestProfileOfTheAgentThatIsAsked(t *testing.T) {
 }
 
 func TestProfileWithoutSelf(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.Debug())
-		for _, agent := range cluster.Agents() {
-			agent.Inject(nomadtest.Status(403, "blocked"), nomadtest.On("self"))
-		}
-		got, err := commandLineOf(t, cluster.Client("server-1"))
-		require.NoError(t, err)
-		assert.Contains(t, got, "server-1")
+	for want, fault := range map[error]nomadtest.Fault{
+		nomad.ErrPermissionDenied: nomadtest.Status(403, "blocked"),
+		nomad.ErrUnavailable:      nomadtest.Status(503, "later"),
+		context.DeadlineExceeded:  nomadtest.Stall(),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.Debug())
+			for _, agent := range cluster.Agents() {
+				agent.Inject(fault, nomadtest.On("self"))
+			}
+			got, err := commandLineOf(t, cluster.Client("server-1"))
+			require.NoError(t, err)
+			assert.Contains(t, got, "server-1")
 
-		_, err = commandLineOf(t, cluster.Client("client-1"))
-		assert.ErrorIs(t, err, nomad.ErrPermissionDenied, "the profile would be a server's")
-	})
+			_, err = commandLineOf(t, cluster.Client("client-1"))
+			assert.ErrorIs(t, err, want, "the profile would be a server's")
+		})
+	}
 }
