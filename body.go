@@ -49,8 +49,8 @@ func holdsSecret(v reflect.Value, seen map[reference]bool) bool {
 		if v.Type() == reflect.TypeFor[Secret]() {
 			return !v.IsZero()
 		}
-		for _, field := range v.Fields() {
-			if holdsSecret(field, seen) {
+		for field, value := range v.Fields() {
+			if field.Tag.Get("json") != "-" && holdsSecret(value, seen) {
 				return true
 			}
 		}

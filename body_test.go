@@ -50,10 +50,11 @@ func TestBodiesThatLoseNoSecret(t *testing.T) {
 	type node struct {
 		Text   string
 		Empty  nomad.Secret
-		Parent *node `json:"-"`
+		Hidden nomad.Secret `json:"-"`
+		parent *node
 	}
-	cycle := &node{Text: "<redacted>"}
-	cycle.Parent = cycle
+	cycle := &node{Text: "<redacted>", Hidden: nomad.NewSecret("s3cr3t")}
+	cycle.parent = cycle
 	for want, body := range map[string]any{
 		`{"Text":"<redacted>","Empty":""}`: cycle,
 		`{"password":"s3cr3t"}`:            map[string]string{"password": nomad.NewSecret("s3cr3t").Reveal()},

@@ -100,6 +100,7 @@ func TestCookieAgainstCaches(t *testing.T) {
 		{agent, http.MethodGet, "/v1/jobs", nil, cookie},
 		{agent, http.MethodHead, "/v1/jobs", nil, cookie},
 		{agent, http.MethodGet, "/v1/jobs", http.Header{"Cookie": {"session=1"}}, "session=1"},
+		{agent, http.MethodGet, "/v1/jobs", http.Header{"cookie": {"session=1"}}, "session=1"},
 		{agent, http.MethodPut, "/v1/system/gc", nil, ""},
 		{node, http.MethodGet, "/v1/client/fs/logs/a", nil, cookie},
 		{node, http.MethodGet, "/another/service", nil, ""},

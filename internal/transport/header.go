@@ -62,10 +62,15 @@ func forbidCaching(req *http.Request) {
 	if req.Method != "" && req.Method != http.MethodGet && req.Method != http.MethodHead {
 		return
 	}
-	if _, has := req.Header["Cache-Control"]; !has {
+	var hasCacheControl, hasCookie bool
+	for name := range req.Header { // A program can set names that are not canonical.
+		hasCacheControl = hasCacheControl || strings.EqualFold(name, "Cache-Control")
+		hasCookie = hasCookie || strings.EqualFold(name, "Cookie")
+	}
+	if !hasCacheControl {
 		req.Header["Cache-Control"] = []string{"no-cache, no-store"}
 	}
-	if _, has := req.Header["Cookie"]; !has {
+	if !hasCookie {
 		req.Header["Cookie"] = []string{"nomad-go=no-cache"}
 	}
 }
