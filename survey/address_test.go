@@ -286,10 +286,12 @@ func TestTokenIsMentionedOnlyIfRegionRefusesIt(t *testing.T) {
 	})
 }
 
-// TestAgentOfAnotherClusterAtGuessedAddress has an agent that refuses the token at the first guess.
+// TestAgentOfAnotherClusterAtGuessedAddress has an agent at the first guess that names a leader
+// outside the pool.
 func TestAgentOfAnotherClusterAtGuessedAddress(t *testing.T) {
 	network := newFakeNetwork("http", "4646")
 	network.handlers["http://10.0.0.3:80"] = func(w http.ResponseWriter, r *http.Request) {
+		assert.Empty(t, r.Header.Get("X-Nomad-Token"), "another cluster must not get the token")
 		if r.URL.Path == "/v1/status/leader" {
 			io.WriteString(w, `"10.9.9.9:4647"`)
 			return
@@ -299,7 +301,7 @@ func TestAgentOfAnotherClusterAtGuessedAddress(t *testing.T) {
 	client := network.client(t, "http://lb")
 	runAndLook(t, client, func(servers []survey.Server) { assert.True(t, servers[2].OK(), servers[2]) })
 	runAndLook(t, client, func(servers []survey.Server) {
-		assert.ErrorIs(t, servers[2].Err, nomad.ErrPermissionDenied)
+		assert.ErrorIs(t, servers[2].Err, nomad.ErrInvalidResponse)
 		assert.ErrorContains(t, servers[2].Err, "another cluster")
 	}, survey.WithPort(80))
 }

@@ -25,9 +25,9 @@ func (c *collector) anonymousClient(address, region string) (*nomad.Client, erro
 	return c.anonymous[region].With(nomad.WithAddress(address))
 }
 
-// verify finds out, without sending credentials, whether a Nomad agent listens at an address. If
-// not, the observation's err says why. Otherwise the observation holds the responses that were
-// received, so that they need not be requested again.
+// verify finds out, without sending credentials, whether a Nomad agent listens at an address, and
+// names no leader outside the gossip pool. If not, the observation's err says why. Otherwise the
+// observation holds the responses that were received, so that they need not be requested again.
 func (c *collector) verify(ctx context.Context, address, region string) observation {
 	obs := observation{address: address}
 	client, err := c.anonymousClient(address, region)
@@ -53,19 +53,22 @@ func (c *collector) verify(ctx context.Context, address, region string) observat
 
 	// A server without a leader is recognized by its member list, or by the way it refuses the list.
 	view, membersErr := client.Agent.Members(ctx)
-	if membersErr == nil || isNomadRefusal(membersErr) {
-		obs.view = view
-		obs.isNomad = true
-		return obs
+	if membersErr != nil && !isNomadRefusal(membersErr) {
+		// The health check comes last, because a server without a leader takes 5 s to respond to it.
+		if health, _ := client.Agent.Health(ctx); health == nil {
+			return observation{address: address, err: notNomadError(membersErr)}
+		}
 	}
-
-	// The health check comes last, because a server without a leader takes 5 s to respond to it.
-	if health, _ := client.Agent.Health(ctx); health != nil {
-		obs.isNomad = true
-		return obs
+	if obs.hasForeignLeader(c.raftAddresses) {
+		return observation{address: address, err: errForeignLeader}
 	}
-	return observation{address: address, err: notNomadError(membersErr)}
+	obs.view = view
+	obs.isNomad = true
+	return obs
 }
+
+var errForeignLeader = explainedError{"the agent there names a leader that is not in this gossip pool; " +
+	"check whether the address belongs to another cluster", nomad.ErrInvalidResponse}
 
 // hasHTTPResponse reports whether a request failed because of the response that it received, as
 // opposed to receiving none.

@@ -103,8 +103,7 @@ func ExampleWaitUntilSafeToStop() {
 
 	waitUntilSafe := func() {
 		err := survey.WaitUntilSafeToStop(ctx, client, "global",
-			// Use these two options in every rolling restart. Give real servers about 30 s.
-			survey.WithAllServersChecked(),
+			// The default of 30 s suits real servers.
 			survey.WithMinHealthyTime(100*time.Millisecond),
 			survey.WithOnWait(func(reason error) { log.Print("waiting: ", reason) }),
 			// Agents in memory share an IP address. Those of a real pool are found without this option.

@@ -2,17 +2,16 @@ package survey
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
@@ -88,16 +87,11 @@ func firstErrorWithRefusal(given []observation) error {
 // certificate has.
 func (s *settings) probeGivenInAnyRegion(ctx context.Context, client *nomad.Client) observation {
 	obs := s.probeGiven(ctx, client, false)
-	mismatch, ok := errors.AsType[x509.HostnameError](obs.err)
-	if !ok {
+	name := reach.ServerNameOffered(obs.err)
+	if name == "" {
 		return obs
 	}
-	names := mismatch.Certificate.DNSNames
-	i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "server.") })
-	if i < 0 {
-		return obs
-	}
-	renamed, err := client.With(nomad.WithServerName(names[i]))
+	renamed, err := client.With(nomad.WithServerName(name))
 	if err != nil {
 		return obs
 	}

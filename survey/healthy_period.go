@@ -14,8 +14,15 @@ import (
 // shorter than the time that a server needs to start and hear from its leader.
 const heartbeatInterval = 200 * time.Millisecond
 
-// errTooEarly is wrapped by the reason for waiting while the minimum healthy time has not passed.
-var errTooEarly = errors.New("the minimum healthy time has not passed")
+// A tooEarlyError is the reason for waiting while the minimum healthy time has not passed.
+type tooEarlyError struct{ minHealthyTime time.Duration }
+
+func (e tooEarlyError) Error() string {
+	return fmt.Sprintf("the servers are healthy, but must stay so for %v", e.minHealthyTime)
+}
+
+// IsHealthyPeriod lets the command nomadops, which lets such a period finish, recognize this error.
+func (tooEarlyError) IsHealthyPeriod() {}
 
 // A healthyPeriod implements WithMinHealthyTime. It tracks for how long the checks of one wait have
 // passed without a failure.
@@ -50,7 +57,7 @@ func (p *healthyPeriod) update(ctx context.Context, cluster *Cluster, failure er
 		p.heartbeat = p.startHeartbeat(ctx, cluster)
 	}
 	if time.Since(p.since) < p.minHealthyTime {
-		return explainedError{fmt.Sprintf("the servers are healthy, but must stay so for %v", p.minHealthyTime), errTooEarly}
+		return tooEarlyError{p.minHealthyTime}
 	}
 	return nil
 }
@@ -63,10 +70,15 @@ func (p *healthyPeriod) pause() time.Duration {
 	return min(checkInterval, p.minHealthyTime-time.Since(p.since))
 }
 
-// explain returns the final reason of a wait that did not succeed. If the wait has ended between two
-// failures, it adds the earlier one, which names the server at fault.
+// explain returns the final reason of a wait that did not succeed. If the wait has ended within a
+// healthy period, it adds the option that sets its length, and the last failure, if there was one,
+// which names the server at fault.
 func (p *healthyPeriod) explain(reason error) error {
-	if p.lastFailure == nil || !errors.Is(reason, errTooEarly) {
+	if !errors.As(reason, new(tooEarlyError)) {
+		return reason
+	}
+	reason = fmt.Errorf("%w (see survey.WithMinHealthyTime)", reason)
+	if p.lastFailure == nil {
 		return reason
 	}
 	return fmt.Errorf("%w; the last failure was: %w", reason, p.lastFailure)

@@ -20,16 +20,18 @@ import (
 const otherCluster = ": another cluster with the same server names responds at the gossip addresses, " +
 	"and the report describes that cluster"
 
-// newTwin returns a cluster of three servers that have the names and gossip addresses of the servers
-// of original, but other IDs.
+// newTwin returns a cluster of three servers that have the names, and the gossip and Raft addresses,
+// of the servers of original, but other IDs.
 func newTwin(t *testing.T, original *nomadtest.Cluster) *nomadtest.Cluster {
 	twin := nomadtest.New(t, nomadtest.Servers(3))
 	for _, agent := range twin.Agents() {
 		agent.SetTag("id", "twin-of-"+agent.ServerID())
+		agent.Inject(nomadtest.Status(200, `"`+original.Agent("server-1").RPCAddr()+`"`), nomadtest.On("/v1/status/leader"))
 		listing(agent, func(members []nomad.Member) []nomad.Member {
 			for i, m := range members {
 				name := strings.TrimSuffix(m.Name, ".global")
 				members[i].Port = netip.MustParseAddrPort(original.Agent(name).SerfAddr()).Port()
+				_, members[i].Tags["port"], _ = strings.Cut(original.Agent(name).RPCAddr(), ":")
 			}
 			return members
 		})
@@ -56,7 +58,7 @@ func TestClusterWithSameNames(t *testing.T) {
 		client := production.Client("server-2")
 		_, _, err := waitFor(t, time.Minute, client, urls(staging))
 		assert.EqualError(t, err, "timed out: "+want)
-		_, _, err = waitFor(t, time.Minute, client, urls(staging), survey.WithAllServersChecked())
+		_, _, err = waitFor(t, time.Minute, client, urls(staging), survey.WithUncheckedServers())
 		assert.EqualError(t, err, "timed out: "+want)
 	})
 }

@@ -111,9 +111,19 @@ func TestLook(t *testing.T) {
 		first   string // what the region says
 		against string // a regular expression for the error of MayStop; empty for none
 	}{
-		"all is well":                   {agents: "server-2", first: well},
-		"through a client agent":        {agents: "client-1", first: well},
-		"only one agent can be reached": {agents: "server-2", opts: []survey.Option{nowhere}, first: well},
+		"all is well":            {agents: "server-2", first: well},
+		"through a client agent": {agents: "client-1", first: well},
+		"only one agent can be reached": {
+			agents: "server-2", opts: []survey.Option{nowhere}, first: well,
+			against: "^server-1.global, server-3.global were not checked at addresses such as .*: connection refused; server-2.global was not",
+		},
+		"only one agent can be reached, which is accepted": {
+			agents: "server-2", opts: []survey.Option{nowhere, survey.WithUncheckedServers()}, first: well,
+		},
+		"the acceptance is undone": {
+			agents: "server-2", opts: []survey.Option{nowhere, survey.WithUncheckedServers(), survey.WithAllServersChecked()},
+			first: well, against: "were not checked",
+		},
 		"the only given agent is cut off, and lists all as alive": {
 			change: func(c *nomadtest.Cluster) { listing(c.Agent("server-3"), allAlive); c.Partition("server-3") },
 			agents: "server-3", first: tight, against: "^server-3.global is running but cannot reach the leader: check port 4647 and its certificate, and also its gossip key and port 4648; region global has no server to spare$",
@@ -230,7 +240,7 @@ func TestLook(t *testing.T) {
 			change: func(c *nomadtest.Cluster) {
 				c.Agent("server-3").Inject(nomadtest.Status(404, ""), nomadtest.On("health"))
 			},
-			agents: "server-1", first: well,
+			agents: "server-1", first: well, against: "^server-3.global was not checked at .*: it did not report its health",
 		},
 		"a follower responds as Nomad, but does not list its members": {
 			change: func(c *nomadtest.Cluster) { c.Agent("server-3").Inject(nomadtest.Stall(), nomadtest.On("members")) },
@@ -259,7 +269,7 @@ func TestLook(t *testing.T) {
 			change: func(c *nomadtest.Cluster) {
 				c.Agent("server-4").Inject(nomadtest.Status(500, "rpc error: failed to get conn: connection refused"), nomadtest.On("/v1/operator/"), nomadtest.Times(5))
 			},
-			agents: "server-4", opts: []survey.Option{nowhere}, first: well,
+			agents: "server-4", opts: []survey.Option{nowhere, survey.WithUncheckedServers()}, first: well,
 		},
 		"a relay always fails": {
 			change: func(c *nomadtest.Cluster) {
@@ -490,7 +500,7 @@ func TestLookArguments(t *testing.T) {
 		_, err := survey.Look(t.Context(), agents)
 		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
 	}
-	for _, opt := range []survey.Option{{}, survey.WithPatience(-1), survey.WithServers(nil), survey.WithOnWait(func(error) {}), survey.WithAllServersChecked(), survey.WithMinHealthyTime(time.Second), survey.WithProgress(func(int, int, survey.Server) {})} {
+	for _, opt := range []survey.Option{{}, survey.WithPatience(-1), survey.WithServers(nil), survey.WithOnWait(func(error) {}), survey.WithMinHealthyTime(time.Second), survey.WithProgress(func(int, int, survey.Server) {})} {
 		_, err := survey.Look(t.Context(), clients, opt)
 		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
 	}
@@ -602,6 +612,6 @@ func TestRemovalAdviceNamesNoLoadBalancer(t *testing.T) {
 		const begin = "left: start it, or remove it with nomad server force-leave -prune "
 		assert.Equal(t, begin+"server-3.global, run on server-2.global, because that server still lists it", advice())
 		network.handlers["http://server-2.global"] = cluster.Agent("server-2").ServeHTTP
-		assert.Equal(t, begin+"-address=http://server-2.global server-3.global, because server-2.global still lists it", advice())
+		assert.Equal(t, "left: start it, or remove it with nomadops remove server-3.global", advice())
 	})
 }

@@ -2,6 +2,7 @@ package survey
 
 import (
 	"crypto/x509"
+	"net"
 	"slices"
 	"time"
 
@@ -134,7 +135,9 @@ func (obs observation) isLeader() bool {
 // hasForeignLeader reports whether the agent names a leader that is not among the given Raft
 // addresses, which suggests that it belongs to another cluster.
 func (obs observation) hasForeignLeader(raftAddresses map[string]bool) bool {
-	return obs.knowsLeader == Yes && !raftAddresses[obs.leader]
+	host, _, _ := net.SplitHostPort(obs.leader)
+	hasUnknownPort := raftAddresses[net.JoinHostPort(host, "")]
+	return obs.knowsLeader == Yes && !raftAddresses[obs.leader] && !hasUnknownPort
 }
 
 // listsOtherCluster reports whether the agent's member list and the pool have at least two names in

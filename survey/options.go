@@ -15,6 +15,8 @@ const (
 	DefaultTimeout     = 10 * time.Second
 	DefaultNodeTimeout = 3 * time.Second // replaces DefaultTimeout in Nodes, because a client agent does not wait for a leader
 	DefaultPatience    = 7 * time.Second // three rounds of a leader's checks, because a busy follower may need the third one to catch up
+
+	DefaultMinHealthyTime = 30 * time.Second // long enough to notice a server that crashes every 20 s
 )
 
 // Option changes how the functions of this package reach the agents. An option that a function does
@@ -36,8 +38,10 @@ type settings struct {
 	patience       time.Duration
 	waitsForHealth bool
 	onWait         func(reason error)
-	allChecked     bool
 	minHealthyTime time.Duration
+
+	// acceptsUnchecked is set by WithUncheckedServers.
+	acceptsUnchecked bool
 
 	// avoidsProxies is set while waiting until a server may be stopped. Each server is then asked first
 	// at the address that is least likely to be a load balancer. No option sets it.
@@ -52,7 +56,7 @@ type settings struct {
 
 // newSettings applies opts to the default settings.
 func newSettings(opts []Option) (*settings, error) {
-	s := &settings{concurrency: DefaultConcurrency, timeout: DefaultTimeout, patience: DefaultPatience}
+	s := &settings{concurrency: DefaultConcurrency, timeout: DefaultTimeout, patience: DefaultPatience, minHealthyTime: DefaultMinHealthyTime}
 	for i, opt := range opts {
 		if opt.set == nil {
 			return nil, invalidArgument("option %d is the zero Option", i+1)
@@ -89,8 +93,9 @@ func (s *settings) gracePeriod() time.Duration {
 // each port is tried with https first.
 //
 // A guessed address gets no token, password or header of nomad.WithHeader until it has answered a
-// request without them as Nomad does. The same holds for an address from this function whose host
-// is the server's gossip IP address. Any other host that the function returns is trusted.
+// request without them as Nomad does, and gets none if it names a leader outside the gossip pool. The
+// same holds for an address from this function whose host is the server's gossip IP address. Any
+// other host that the function returns is trusted.
 //
 // If Run cannot use an address, Server.Err is ErrInvalidArgument. Look skips a server for which the
 // function returns an empty string. Run and Look call the function from the goroutine that called
@@ -145,8 +150,8 @@ func WithServers(isWanted func(nomad.Member) bool) Option {
 }
 
 // WithOnWait sets a function that is told why it is not safe to stop a server yet. It is called
-// after the first check that says no, and again whenever the reason changes. By default there is
-// none.
+// after the first check that says no, and again whenever the reason changes. One [ErrNotChecked]
+// after another counts as the same reason. By default there is no such function.
 //
 // The function is called from the goroutine that waits, so it needs no lock. Only
 // WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
@@ -161,26 +166,34 @@ func WithOnWait(onWait func(reason error)) Option {
 	}}
 }
 
-// WithAllServersChecked makes it a reason to wait if a server could not be checked at its own
-// address. That reason names the server, and is an [ErrNotChecked]. Use this option in a rolling
-// restart. By default such a server counts on its leader's report alone, which does not show a wrong
-// gossip key or a bad certificate, so a restart can break one server after the other.
+// WithUncheckedServers lets a server that could not be checked at its own address count on its
+// leader's report alone. It is for programs that reach the cluster only through a load balancer. That
+// report does not show a wrong gossip key or a bad certificate, so a rolling restart can then break
+// one server after the other.
 //
-// If the Client has several addresses, none of them should be a load balancer's, because each can be
-// taken for the own address of the server that responds there.
-//
-// Only WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
+// By default, such a server is a reason against stopping any server, and that reason is an
+// [ErrNotChecked]. Run and Nodes do not accept this option.
+func WithUncheckedServers() Option {
+	return Option{func(s *settings) error {
+		s.acceptsUnchecked = true
+		s.lookOption = "WithUncheckedServers"
+		return nil
+	}}
+}
+
+// WithAllServersChecked undoes an earlier [WithUncheckedServers]. Run and Nodes do not accept this
+// option.
 func WithAllServersChecked() Option {
 	return Option{func(s *settings) error {
-		s.allChecked = true
-		s.setWaitOption("WithAllServersChecked")
+		s.acceptsUnchecked = false
+		s.lookOption = "WithAllServersChecked"
 		return nil
 	}}
 }
 
 // WithMinHealthyTime sets how long the checks must keep passing before it is safe to stop a server,
 // like min_healthy_time in a Nomad job. A failed check starts the time again, so a server that keeps
-// crashing does not pass. The default is 0, with which one check is enough.
+// crashing does not pass. The default is [DefaultMinHealthyTime]. With 0, one check is enough.
 //
 // A server can crash and come back between two checks. During this time, each server that was
 // reached at its own address is therefore also asked for its leader five times a second. The time
@@ -240,8 +253,9 @@ func WithSelf() Option {
 	}}
 }
 
-// WithProgress sets a function that Run calls after each server, with the number of servers that are done and the total number. It is
-// called from the goroutine that called Run, so it needs no lock. By default there is none. Only Run accepts this option.
+// WithProgress sets a function that Run calls after each server, with the number of servers that are done and the total number.
+// Servers that have left do not count. It is called from the goroutine that called Run, so it needs no lock. By default there is
+// none. Only Run accepts this option.
 func WithProgress(progress func(done, total int, server Server)) Option {
 	return Option{func(s *settings) error {
 		if progress == nil {

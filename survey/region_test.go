@@ -63,7 +63,7 @@ func reporting(cluster *nomadtest.Cluster, update func(n int, l *leader)) {
 // no server at its own address.
 func regionsByReport(t *testing.T, client *nomad.Client, names ...string) ([]*survey.Region, error) {
 	noServer := survey.WithServers(func(nomad.Member) bool { return false })
-	cluster, err := survey.Look(t.Context(), []*nomad.Client{client}, survey.WithRegions(names...), noServer)
+	cluster, err := survey.Look(t.Context(), []*nomad.Client{client}, survey.WithRegions(names...), noServer, survey.WithUncheckedServers())
 	if err != nil {
 		return nil, err
 	}

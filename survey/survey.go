@@ -36,11 +36,13 @@ import (
 	"slices"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/transport"
 )
 
 // Run asks each server that the Client's agent knows for its health and its view of the gossip pool, and compares the responses.
 //
-// It skips servers that have left, but asks those that have failed: if such a server responds, it is running but cut off from the others.
+// It also asks the servers that have failed or left. If such a server responds, it is running but cut off from the others. A server that
+// has left gets at most 2 s, and is in Report.Servers only if it responds.
 //
 // An error that concerns one server is in Server.Err. It is ErrInvalidResponse if a different server responds at the address. Run fails
 // without a Report if Members fails, and with ErrInvalidArgument if an option cannot be used. If the context ends, Run returns the
@@ -85,9 +87,7 @@ func Run(ctx context.Context, client *nomad.Client, opts ...Option) (*Report, er
 	coll.noteTokenAccepted(members.ServerRegion)
 	targets := make([]target, 0, len(report.Members))
 	for _, m := range report.Members {
-		if m.Status != nomad.StatusLeft {
-			targets = append(targets, coll.newTarget(m))
-		}
+		targets = append(targets, coll.newTarget(m))
 	}
 	report.collectServers(ctx, coll, targets)
 	if ctx.Err() != nil {
@@ -110,35 +110,70 @@ func sortedUnique(members []nomad.Member) []nomad.Member {
 
 // collectServers probes the targets and fills in the report's Servers and Disagreements.
 func (r *Report) collectServers(ctx context.Context, coll *collector, targets []target) {
-	r.Servers = slices.Grow(r.Servers, len(targets))[:len(targets)]
+	servers := make([]*Server, len(targets)) // An entry stays nil for a server that has left and is silent.
 	store := func(i int, obs observation) {
 		m := targets[i].member
 		server := newServer(m, coll.interpret(m, obs), obs.hasName(m), r.Members)
 		if !server.Healthy() { // An unhealthy server may still name a leader that it cannot reach.
 			server.Leader = ""
 		}
-		r.Servers[i] = server
+		servers[i] = &server
 	}
 
 	// A member list can be large, so each one is merged into allViews and then dropped.
 	var allViews views
 	failed := map[int]observation{}
-	done := 0
-	for i, obs := range coll.collect(ctx, targets, coll.probeGuesses) {
+	done, total := 0, 0
+	for _, server := range targets {
+		if !hasLeft(server.member) {
+			total++
+		}
+	}
+	for i, obs := range coll.collect(ctx, targets, coll.probeMember) {
+		m := targets[i].member
+		if hasLeft(m) && !obs.isFrom(m) && !r.isRefusalOf(m, obs) {
+			continue
+		}
 		store(i, obs)
-		if m := targets[i].member; obs.hasName(m) {
+		if obs.hasName(m) {
 			allViews.add(m.Name, obs.view.Members)
 		} else if obs.view == nil {
 			failed[i] = obs
 		}
-		done++
-		if coll.progress != nil {
-			coll.progress(done, len(targets), r.Servers[i])
+		if coll.progress != nil && !hasLeft(m) {
+			done++
+			coll.progress(done, total, *servers[i])
 		}
 	}
 	// The explanation of a failure depends on how the other servers responded, which is known now.
 	for i, obs := range failed {
 		store(i, obs)
 	}
+	r.Servers = slices.Grow(r.Servers, total)
+	for _, server := range servers {
+		if server != nil {
+			r.Servers = append(r.Servers, *server)
+		}
+	}
 	r.Disagreements = allViews.disagreements()
 }
+
+// probeMember asks a server at its guessed addresses. A server that has left gets little time, because
+// its machine is usually gone, and would delay every survey for a day.
+func (c *collector) probeMember(ctx context.Context, server target) observation {
+	if hasLeft(server.member) {
+		var cancel context.CancelFunc
+		ctx, cancel = transport.WithUncountedTimeout(ctx, c.gracePeriod())
+		defer cancel()
+	}
+	return c.probeGuesses(ctx, server)
+}
+
+// isRefusalOf reports whether the server m has refused to list its members, as one that is cut off
+// does with a token that it does not know. The refusal of an agent that may be another one does not count.
+func (r *Report) isRefusalOf(m nomad.Member, obs observation) bool {
+	sharesIP := func(other nomad.Member) bool { return other.Addr == m.Addr && !hasLeft(other) }
+	return obs.isNomad && obs.hasErrorResponse() && obs.knowsLeader == No && !slices.ContainsFunc(r.Members, sharesIP)
+}
+
+func hasLeft(m nomad.Member) bool { return m.Status == nomad.StatusLeft }

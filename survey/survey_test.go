@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -354,7 +355,7 @@ func TestAfterRestart(t *testing.T) {
 	assert.Equal(t, "http://10.0.0.2:4646", report.Servers[1].Address)
 	require.Len(t, report.Disagreements, 1, "none about c, which has left")
 	assert.Equal(t, "b.global", report.Disagreements[0].Name)
-	assert.EqualValues(t, 7, sent.Load())
+	assert.EqualValues(t, 7+3, sent.Load(), "three requests are for c")
 }
 
 // TestListedTwice has an agent list one server with two regions, and another one between them.
@@ -378,13 +379,14 @@ func TestListedTwice(t *testing.T) {
 	assert.Equal(t, "b.global", report.Members[1].Name)
 	require.Len(t, report.Servers, 1)
 	assert.True(t, report.Servers[0].OK())
-	assert.EqualValues(t, 1, called.Load())
+	assert.EqualValues(t, 2, called.Load(), "a is asked once, and so is b")
 	assert.Empty(t, report.Disagreements)
 }
 
-// TestLeaders has servers respond with invalid leader addresses.
+// TestLeaders has servers respond with invalid leader addresses. As in many a fake, the member has no
+// tag for its Raft port.
 func TestLeaders(t *testing.T) {
-	member := nomad.Member{Name: "a.global", Addr: netip.MustParseAddr("10.0.0.2"), Status: nomad.StatusAlive, Tags: map[string]string{}}
+	member := nomad.Member{Name: "a.global", Addr: netip.MustParseAddr("10.0.0.1"), Status: nomad.StatusAlive, Tags: map[string]string{}}
 	body, err := json.Marshal(nomad.Members{ServerName: "a", ServerRegion: "global", ServerDC: "dc1", Members: []nomad.Member{member}})
 	require.NoError(t, err)
 	for leader, want := range map[string]string{
@@ -667,4 +669,32 @@ func TestRunWithRefusedToken(t *testing.T) {
 	require.NoError(t, err)
 	assert.ErrorIs(t, report.Servers[1].Err, nomad.ErrPermissionDenied)
 	assert.ErrorContains(t, report.Servers[1].Err, "not accepting requests yet")
+}
+
+// Before Nomad 2.0, a server that is dead or cut off is listed as left.
+func TestServerThatIsListedAsLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Expect(3)))
+		run := func() *survey.Report {
+			report, err := survey.Run(t.Context(), cluster.Client("server-1"), urls(cluster))
+			require.NoError(t, err)
+			return report
+		}
+		cluster.Agent("server-3").Leave()
+		report := run()
+		assert.False(t, report.OK(), "a server is missing")
+		assert.Len(t, report.Servers, 2)
+		assert.Regexp(t, `global +2 +3 +server-3.global`, report.String())
+
+		cluster.AddServer("server-4", nomadtest.Expect(3))
+		assert.True(t, run().OK(), "the server has been replaced")
+
+		cluster.Partition("server-2")
+		require.NoError(t, cluster.Client("server-1").Agent.ForceLeave(t.Context(), "server-2.global"))
+		cluster.AddServer("server-5", nomadtest.Expect(3))
+		report = run()
+		require.Equal(t, nomad.StatusLeft, report.Members[1].Status)
+		assert.False(t, report.OK(), "a server that has left still responds")
+		assert.Equal(t, "server-2.global", report.Servers[1].Member.Name)
+	})
 }

@@ -34,8 +34,9 @@ func TestWaitUntilServerIsHealthy(t *testing.T) {
 		reasons, took, err := waitFor(t, time.Hour, cluster.Client("client-1"), urls(cluster))
 		require.NoError(t, err)
 		assert.GreaterOrEqual(t, took, time.Minute)
-		require.Len(t, reasons, 1, "a reason that stays the same is reported once")
+		require.Len(t, reasons, 2, "a reason that stays the same is reported once")
 		assert.Contains(t, reasons[0], "server-3.global reports itself unhealthy")
+		assert.Equal(t, "the servers are healthy, but must stay so for 30s", reasons[1])
 	})
 }
 
@@ -83,7 +84,7 @@ func TestWaitThroughRestartedServer(t *testing.T) {
 		reasons, took, err := waitFor(t, time.Hour, client, urls(cluster))
 		require.NoError(t, err)
 		assert.GreaterOrEqual(t, took, 20*time.Second)
-		require.Len(t, reasons, 2)
+		require.Len(t, reasons, 3)
 		assert.Contains(t, reasons[0], "connection refused")
 		assert.Equal(t, agent.URL()+": it is not accepting requests yet, which is normal just after a start", reasons[1])
 	})
@@ -210,17 +211,71 @@ func TestWaitUntilAllServersAreChecked(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		client := cluster.Client("server-1")
 		cluster.Agent("server-3").Inject(nomadtest.Status(404, "no route"), nomadtest.For(2*time.Minute))
-		_, _, err := waitFor(t, time.Minute, client, urls(cluster))
-		require.NoError(t, err, "by default the leader's report is enough")
+		_, _, err := waitFor(t, time.Minute, client, urls(cluster), survey.WithUncheckedServers())
+		require.NoError(t, err, "with the option, the leader's report is enough")
 
-		_, _, err = waitFor(t, time.Minute, client, urls(cluster), survey.WithAllServersChecked())
+		_, _, err = waitFor(t, time.Minute, client, urls(cluster))
 		require.ErrorIs(t, err, survey.ErrNotChecked)
 		assert.ErrorContains(t, err, "timed out: server-3.global was not checked at "+cluster.URL("server-3")+": the response is not from")
 		assert.ErrorContains(t, err, "survey.WithPort")
-		assert.ErrorContains(t, err, "leave out survey.WithAllServersChecked")
+		assert.ErrorContains(t, err, "use survey.WithUncheckedServers")
 
-		_, _, err = waitFor(t, time.Hour, client, urls(cluster), survey.WithAllServersChecked())
+		_, _, err = waitFor(t, time.Hour, client, urls(cluster))
 		assert.NoError(t, err)
+	})
+}
+
+// In nomadtest, all servers share an IP address, so each guess leads to the Client's own agent.
+func TestWaitEndsIfAnotherAgentHasTheGuessedAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		_, took, err := waitFor(t, time.Hour, cluster.Client("server-1"))
+		require.ErrorIs(t, err, survey.ErrNotChecked)
+		assert.ErrorContains(t, err, "another agent responds at its address")
+		assert.Less(t, took, 15*time.Second)
+	})
+}
+
+func TestReasonDoesNotRepeatAsLoadBalancerRotates(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		network := newFakeNetwork("http", "4646")
+		client := network.client(t, "http://lb")
+		network.handlers["http://lb"] = func(w http.ResponseWriter, r *http.Request) {
+			cluster.Agents()[time.Now().Unix()%3].ServeHTTP(w, r)
+		}
+		reasons, _, err := waitFor(t, 2*time.Minute, client, survey.WithPort(1))
+		require.ErrorIs(t, err, survey.ErrNotChecked)
+		require.Len(t, reasons, 1)
+		assert.Contains(t, reasons[0], "list all servers in NOMAD_ADDR")
+	})
+}
+
+func TestDefaultMinHealthyTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client := cluster.Client("server-1")
+		_, took, err := waitFor(t, time.Hour, client, urls(cluster))
+		require.NoError(t, err)
+		assert.InDelta(t, 33, took.Seconds(), 3)
+
+		_, took, err = waitFor(t, time.Hour, client, urls(cluster), survey.WithMinHealthyTime(0))
+		require.NoError(t, err)
+		assert.Less(t, took, 5*time.Second)
+
+		_, _, err = waitFor(t, 10*time.Second, client, urls(cluster))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.ErrorContains(t, err, "survey.WithMinHealthyTime")
+	})
+}
+
+func TestOnlyServerOfOneRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
+		err := lookAt(t, cluster, "server-1").MayStop()
+		assert.ErrorContains(t, err, "region eu has only one server, which is never safe to stop")
+		assert.ErrorContains(t, err, "to ask about one region only")
+		assert.NoError(t, lookAt(t, cluster, "server-1", survey.WithRegions("global")).MayStop())
 	})
 }
 
@@ -280,7 +335,7 @@ func TestCrashIsNotHiddenByDiscovery(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		require.True(t, cluster.Agent("server-2").TakeLead())
 		client := newHosts(cluster, 4646).client(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0))
-		strict := []survey.Option{survey.WithAllServersChecked(), survey.WithMinHealthyTime(30 * time.Second)}
+		strict := []survey.Option{survey.WithMinHealthyTime(30 * time.Second)}
 		agent := cluster.Agent("server-1")
 		time.AfterFunc(20*time.Second, agent.Stop)
 		time.AfterFunc(20*time.Second+300*time.Millisecond, agent.Start)
@@ -303,10 +358,10 @@ func TestWaitWithLoadBalancerBeforeServers(t *testing.T) {
 			return cluster.Agent("server-3")
 		}
 		client := network.client(t, nomad.WithAddresses("http://lb", "192.0.2.1:5656", "192.0.2.2:5656", "192.0.2.3:5656"))
-		_, _, err := waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		_, _, err := waitFor(t, time.Minute, client)
 		require.NoError(t, err)
 		cluster.Agent("server-3").Inject(unhealthy, nomadtest.On("health"))
-		_, _, err = waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		_, _, err = waitFor(t, time.Minute, client)
 		assert.ErrorContains(t, err, "server-3.global reports itself unhealthy")
 	})
 }
@@ -317,7 +372,7 @@ func TestFailedHealthCheckIsNotHiddenByDiscovery(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		client := newHosts(cluster, 4646).client(t, nomad.WithAddress("192.0.2.1:4646"), nomad.WithDiscovery(0))
 		cluster.Agent("server-1").Inject(nomadtest.Reset(), nomadtest.On("health"))
-		_, _, err := waitFor(t, time.Minute, client, survey.WithAllServersChecked())
+		_, _, err := waitFor(t, time.Minute, client)
 		assert.ErrorContains(t, err, "server-1.global did not report its health")
 	})
 }

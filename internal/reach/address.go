@@ -1,0 +1,66 @@
+package reach
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/nomad-go/nomad"
+)
+
+// SplitByAddress returns one client for each address of the agents. A client with several addresses
+// would fail over to a healthy agent, and so hide an unhealthy one.
+func SplitByAddress(agents ...*nomad.Client) ([]*nomad.Client, error) {
+	var clients []*nomad.Client
+	for _, agent := range agents {
+		addresses := agent.Addresses()
+		if len(addresses) == 1 {
+			clients = append(clients, agent)
+			continue
+		}
+		for _, address := range addresses {
+			client, err := agent.With(nomad.WithAddress(address))
+			if err != nil {
+				return nil, err
+			}
+			clients = append(clients, client)
+		}
+	}
+	return clients, nil
+}
+
+// ServerNameOffered returns Nomad's name for a server, such as server.eu.nomad, if err rejects a
+// certificate that has such a name because another name was expected. Otherwise it returns "".
+func ServerNameOffered(err error) string {
+	mismatch, ok := errors.AsType[x509.HostnameError](err)
+	if !ok {
+		return ""
+	}
+	names := mismatch.Certificate.DNSNames
+	if i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, "server.") }); i >= 0 {
+		return names[i]
+	}
+	return ""
+}
+
+// HostAddresses returns the sorted IP addresses of a host, which can itself be an IP address.
+func HostAddresses(ctx context.Context, host string) ([]netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip.Unmap()}, nil
+	}
+	ips, err := LookupHost(ctx, host)
+	for i := range ips {
+		ips[i] = ips[i].Unmap()
+	}
+	slices.SortFunc(ips, netip.Addr.Compare)
+	return slices.Compact(ips), err
+}
+
+// LookupHost resolves a host name. Tests replace it, so that they need no name server.
+var LookupHost = func(ctx context.Context, host string) ([]netip.Addr, error) {
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+}
