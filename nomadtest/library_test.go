@@ -23,7 +23,7 @@ import (
 // TestRequestsOfTheLibrary checks that agents respond to each path in the source of the library and of nomadops, and that the library
 // and agents agree on the version that an endpoint came with.
 func TestRequestsOfTheLibrary(t *testing.T) {
-	versions := pathsInSource(t, "..", "../watch", "../survey", "../internal/acltoken", "../cmd/nomadops/internal/ops")
+	versions := pathsInSource(t, "..", "../watch", "../survey", "../maintain", "../internal/acltoken", "../cmd/nomadops/internal/ops")
 	require.Contains(t, versions, "/v1/acl/token/self")
 	require.Equal(t, "2.0.3", versions["/v1/agent/reload"])
 	synctest.Test(t, func(t *testing.T) {

@@ -31,6 +31,8 @@ type Agent struct {
 	role    nomad.Role
 	cluster *Cluster
 
+	unjoined *Unjoined // nil for an agent that joins the others
+
 	mu       sync.Mutex
 	process  *exec.Cmd // nil while it is stopped
 	isFrozen bool
@@ -44,9 +46,28 @@ func (a *Agent) URL() string {
 	return fmt.Sprintf("http://%s:%d", a.IP, HTTPPort)
 }
 
+// SerfAddr returns the server's gossip address.
+func (a *Agent) SerfAddr() string { return fmt.Sprint(a.IP, ":", SerfPort) }
+
+func (a *Agent) region() string {
+	if a.unjoined == nil {
+		return "global"
+	}
+	return a.unjoined.Region
+}
+
 // Client is like Cluster.Client, but has only the address of this agent.
 func (a *Agent) Client(opts ...nomad.Option) (*nomad.Client, error) {
-	return a.cluster.Client(append([]nomad.Option{nomad.WithAddress(a.URL())}, opts...)...)
+	own := []nomad.Option{nomad.WithAddress(a.URL())}
+	if a.cluster.options.TLS && a.region() != "global" {
+		own = append(own, nomad.WithServerName("server."+a.region()+".nomad"))
+	}
+	return a.cluster.Client(append(own, opts...)...)
+}
+
+// SetGossipKey replaces the keys of a stopped server.
+func (a *Agent) SetGossipKey(key string) error {
+	return os.WriteFile(filepath.Join(a.DataDir(), "server", "serf.keyring"), fmt.Appendf(nil, "[%q]", key), 0o600)
 }
 
 // DataDir returns the agent's data directory.
@@ -68,6 +89,7 @@ func (a *Agent) configure(n int) error {
 	}
 	config := block{
 		"name":                 a.Name,
+		"region":               a.region(),
 		"data_dir":             a.DataDir(),
 		"bind_addr":            a.IP,
 		"advertise":            block{"http": a.IP, "rpc": a.IP, "serf": a.IP},
@@ -82,6 +104,13 @@ func (a *Agent) configure(n int) error {
 			"enabled": true, "bootstrap_expect": 3,
 			"num_schedulers": 0, // jobs are only counted
 			"server_join":    block{"retry_join": others(SerfPort), "retry_interval": "1s"},
+		}
+		if a.unjoined != nil {
+			server["bootstrap_expect"] = a.unjoined.Expect
+			delete(server, "server_join")
+		}
+		if c.options.GossipKey != "" {
+			server["encrypt"] = c.options.GossipKey
 		}
 		if c.options.Tasks {
 			server["num_schedulers"] = 1
@@ -102,7 +131,7 @@ func (a *Agent) configure(n int) error {
 		}
 	}
 	if c.options.TLS {
-		name := filepath.Join(c.folder, fmt.Sprintf("global-%s-nomad", a.role))
+		name := filepath.Join(c.folder, fmt.Sprintf("%s-%s-nomad", a.region(), a.role))
 		config["tls"] = block{
 			"http": true, "rpc": true, "verify_server_hostname": true, "verify_https_client": true,
 			"ca_file": c.TLS().CAFile, "cert_file": name + ".pem", "key_file": name + "-key.pem",

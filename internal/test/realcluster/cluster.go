@@ -28,6 +28,12 @@ type Options struct {
 	TLS    bool   // mutual TLS, with certificates from "nomad tls cert create"
 	ACLs   bool
 
+	// GossipKey encrypts the servers' gossip, unless it is empty.
+	GossipKey string
+
+	// IsEmpty makes Start start no server, and create no ACL token.
+	IsEmpty bool
+
 	// Tasks makes the servers schedule jobs, and lets client agents run them with the driver
 	// raw_exec. Tasks outlive their agent, so the caller must remove its jobs before Close.
 	Tasks bool
@@ -69,6 +75,9 @@ func (c *Cluster) start(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.options.IsEmpty {
+		return nil
+	}
 	for range 3 {
 		if _, err := c.AddServer(); err != nil {
 			return err
@@ -90,7 +99,7 @@ func (c *Cluster) start(ctx context.Context) error {
 }
 
 func (c *Cluster) createCertificates(ctx context.Context) error {
-	for _, arguments := range []string{"ca create", "cert create -server", "cert create -client", "cert create -cli"} {
+	for _, arguments := range []string{"ca create", "cert create -server", "cert create -server -region eu", "cert create -client", "cert create -cli"} {
 		command := exec.CommandContext(ctx, c.options.Binary, strings.Fields("tls "+arguments)...)
 		command.Dir = c.folder
 		if output, err := command.CombinedOutput(); err != nil {
@@ -101,16 +110,34 @@ func (c *Cluster) createCertificates(ctx context.Context) error {
 }
 
 // AddServer starts another server, which joins the others. It does not wait for that.
-func (c *Cluster) AddServer() (*Agent, error) { return c.add(nomad.RoleServer) }
+func (c *Cluster) AddServer() (*Agent, error) { return c.add(nomad.RoleServer, nil) }
+
+// Unjoined describes a server that joins no other one by itself.
+type Unjoined struct {
+	Region string // global or eu
+	Expect int    // its bootstrap_expect
+}
+
+// AddUnjoined starts a server that is not a member of the cluster, and waits until it responds.
+func (c *Cluster) AddUnjoined(ctx context.Context, settings Unjoined) (*Agent, error) {
+	a, err := c.add(nomad.RoleServer, &settings)
+	if err != nil {
+		return nil, err
+	}
+	return a, a.await(ctx, func(ctx context.Context, client *nomad.Client) error {
+		_, err := client.Do(ctx, &nomad.Request{Path: "/v1/regions"}, nil)
+		return err
+	})
+}
 
 // AddClient starts a client agent. It does not wait for it.
-func (c *Cluster) AddClient() (*Agent, error) { return c.add(nomad.RoleClient) }
+func (c *Cluster) AddClient() (*Agent, error) { return c.add(nomad.RoleClient, nil) }
 
-func (c *Cluster) add(role nomad.Role) (*Agent, error) {
+func (c *Cluster) add(role nomad.Role, unjoined *Unjoined) (*Agent, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := len(c.agents) + 1
-	a := &Agent{Name: fmt.Sprint(role, "-", n), IP: c.IP(n), role: role, cluster: c}
+	a := &Agent{Name: fmt.Sprint(role, "-", n), IP: c.IP(n), role: role, cluster: c, unjoined: unjoined}
 	if err := a.configure(n); err != nil {
 		return nil, err
 	}

@@ -64,7 +64,7 @@ func TestDiscovery(t *testing.T) {
 		client, err := added.Client()
 		require.NoError(t, err)
 		waiting, cancel := context.WithTimeout(ctx, 2*time.Minute)
-		err = survey.WaitUntilSafeToStop(waiting, client, "global")
+		err = survey.WaitUntilSafeToStop(waiting, client, "global", survey.WithMinHealthyTime(0))
 		cancel()
 		require.NoError(t, err)
 		old.Stop()

@@ -1,0 +1,88 @@
+package maintain
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nomad-go/nomad/survey"
+)
+
+// A refusal is an error with a message of its own that also matches a sentinel error.
+type refusal struct {
+	text string
+	kind error
+}
+
+func refuse(kind error, format string, args ...any) error {
+	return refusal{fmt.Sprintf(format, args...), kind}
+}
+
+func (e refusal) Error() string        { return e.text }
+func (e refusal) Is(target error) bool { return errors.Is(e.kind, target) }
+
+// notChecked is the end of an error about a server that could not be asked at its own address. It is
+// a survey.ErrNotChecked. Its value completes the sentence "to ..., use survey.WithUncheckedServers".
+type notChecked string
+
+func (notChecked) Is(target error) bool { return target == survey.ErrNotChecked }
+
+func (e notChecked) Error() string {
+	return e.Advice("NOMAD_ADDR or nomad.WithAddresses", "survey.WithPort", "survey.WithUncheckedServers")
+}
+
+// Advice returns the text of the error with the given names for the list of addresses, the port and
+// the opt-out. The command nomadops calls it with the names of its flags.
+func (e notChecked) Advice(addresses, port, optOut string) string {
+	return fmt.Sprintf("if its address is wrong, add it to %s, or use %s; to %s, use %s", addresses, port, string(e), optOut)
+}
+
+// problems lists the reasons why a procedure has not finished.
+type problems []error
+
+func (p problems) Error() string {
+	texts := make([]string, len(p))
+	for i, err := range p {
+		texts[i] = err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+func (p problems) Unwrap() []error { return p }
+
+// Problems lets the command nomadops print each reason on a line of its own.
+func (p problems) Problems() []error { return p }
+
+// ended returns the error for a wait whose context has ended. It wraps the context's error and the
+// last reason for waiting.
+func ended(ctx context.Context, reason error) error {
+	text := "canceled"
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		text = "timed out"
+	}
+	return fmt.Errorf("%w: %w", refusal{text, errors.Join(ctx.Err(), context.Cause(ctx))}, reason)
+}
+
+// A reporter passes each reason for waiting on to the function of survey.WithOnWait, unless it is the
+// same as the previous one.
+type reporter struct {
+	onWait   func(reason error)
+	previous string
+}
+
+func (r *reporter) report(reason error) {
+	if reason.Error() != r.previous {
+		r.previous = reason.Error()
+		r.onWait(reason)
+	}
+}
+
+// sleep waits for d, or until ctx ends.
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

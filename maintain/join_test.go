@@ -1,0 +1,211 @@
+package maintain_test
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/maintain"
+	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
+)
+
+// urls finds the servers of nomadtest, which share an IP address.
+func urls(cluster *nomadtest.Cluster) survey.Option {
+	return survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
+}
+
+// within returns a context that ends after d.
+func within(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// receivers returns the names of the agents that have accepted a request for a path.
+func receivers(cluster *nomadtest.Cluster, path string) []string {
+	var names []string
+	isAccepted := func(r nomadtest.Request) bool { return r.Path == path && r.Status == http.StatusOK }
+	for _, agent := range cluster.Agents() {
+		if slices.ContainsFunc(agent.Requests(), isAccepted) {
+			names = append(names, agent.Name())
+		}
+	}
+	return names
+}
+
+// statuses returns the status of each member that an agent lists.
+func statuses(t *testing.T, agent *nomadtest.Agent) map[string]nomad.MemberStatus {
+	members, err := agent.Client().Agent.Members(t.Context())
+	require.NoError(t, err)
+	byName := map[string]nomad.MemberStatus{}
+	for member := range members.All() {
+		byName[member.Name] = member.Status
+	}
+	return byName
+}
+
+// inEachSetUp runs a test in simulated time, with and without ACLs and mutual TLS.
+func inEachSetUp(t *testing.T, test func(t *testing.T, setUp ...nomadtest.Option)) {
+	for name, setUp := range map[string][]nomadtest.Option{
+		"plain":   nil,
+		"secured": {nomadtest.ACLs(), nomadtest.MutualTLS(), nomadtest.RealDelays()},
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, setUp...) }) })
+	}
+}
+
+func TestJoinNewServerFromEitherSide(t *testing.T) {
+	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+		cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3))...)
+		old := cluster.Agent("server-1")
+		a := cluster.AddServer("a", nomadtest.Unjoined(), nomadtest.Expect(3))
+		b := cluster.AddServer("b", nomadtest.Unjoined(), nomadtest.Expect(3))
+		for range 2 { // A second run changes nothing.
+			require.NoError(t, maintain.Join(within(t, time.Minute), old.Client(), []string{a.SerfAddr()}, urls(cluster)))
+			require.NoError(t, maintain.Join(within(t, time.Minute), b.Client(), []string{" " + old.SerfAddr() + "\r"}, urls(cluster)))
+		}
+		assert.Equal(t, nomad.StatusAlive, statuses(t, old)["a.global"])
+		assert.Equal(t, nomad.StatusAlive, statuses(t, old)["b.global"])
+	})
+}
+
+func TestJoinFirstBootstrapWithLateServer(t *testing.T) {
+	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+		cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3, nomadtest.Unjoined(), nomadtest.Expect(3)))...)
+		late := cluster.Agent("server-3")
+		late.Stop()
+		time.AfterFunc(30*time.Second, late.Start)
+		var reasons []string
+		onWait := survey.WithOnWait(func(reason error) { reasons = append(reasons, reason.Error()) })
+		addresses := []string{cluster.Agent("server-2").SerfAddr(), late.SerfAddr()}
+		require.NoError(t, maintain.Join(within(t, time.Hour), cluster.Client("server-1"), addresses, urls(cluster), onWait))
+		require.NotEmpty(t, reasons)
+		assert.Contains(t, reasons[0], "connection refused")
+		assert.Len(t, statuses(t, late), 3)
+	})
+}
+
+func TestJoinTwoRegions(t *testing.T) {
+	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+		cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3))...)
+		eu := cluster.AddServer("far", nomadtest.Unjoined(), nomadtest.Expect(1), nomadtest.Region("eu"))
+		require.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("server-1"), []string{eu.SerfAddr()}, urls(cluster)))
+		assert.Equal(t, nomad.StatusAlive, statuses(t, cluster.Agent("server-1"))["far.eu"])
+	})
+}
+
+// The conflict with one address also prevents the join with a harmless one.
+func TestJoinRefusesSecondCluster(t *testing.T) {
+	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+		cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3))...)
+		old := cluster.Agent("server-1")
+		alone := cluster.AddServer("alone", nomadtest.Unjoined(), nomadtest.Expect(1))
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		for from, targets := range map[*nomadtest.Agent][]string{
+			old:   {fresh.SerfAddr(), alone.SerfAddr()},
+			alone: {old.SerfAddr()},
+			fresh: {old.SerfAddr(), alone.SerfAddr()}, // An empty server would be a bridge between the two.
+		} {
+			for _, opt := range []survey.Option{survey.WithAllServersChecked(), survey.WithUncheckedServers()} {
+				err := maintain.Join(within(t, time.Minute), from.Client(), targets, urls(cluster), opt)
+				require.ErrorIs(t, err, nomad.ErrConflict, from.Name())
+				assert.ErrorContains(t, err, "are separate clusters of the region global")
+			}
+		}
+		assert.Empty(t, receivers(cluster, "/v1/agent/join"))
+	})
+}
+
+func TestJoinSendsNoCredentialsToTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		asked := fresh.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			assert.Empty(t, r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Proxy-Key"))
+			next(w, r)
+		})
+		client := cluster.Client("server-1", nomad.WithHeader("X-Proxy-Key", "secret"))
+		require.NoError(t, maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster)))
+		assert.NotZero(t, asked.Hits())
+	})
+}
+
+func TestJoinServerThatCannotBeAsked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		hidden := cluster.AddServer("hidden", nomadtest.Unjoined(), nomadtest.Expect(3))
+		hidden.Inject(nomadtest.Stall())
+		client, addresses := cluster.Client("server-1"), []string{hidden.SerfAddr()}
+		for _, opts := range [][]survey.Option{nil, {urls(cluster)}} {
+			err := maintain.Join(within(t, time.Minute), client, addresses, opts...)
+			require.ErrorIs(t, err, survey.ErrNotChecked)
+			assert.ErrorIs(t, err, context.DeadlineExceeded)
+			assert.ErrorContains(t, err, "survey.WithUncheckedServers")
+		}
+		require.Empty(t, receivers(cluster, "/v1/agent/join"))
+		assert.NoError(t, maintain.Join(within(t, time.Minute), client, addresses, survey.WithUncheckedServers()))
+	})
+}
+
+// The Client lists the new server first, so that server joins itself.
+func TestJoinNeedsEveryListedServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		client := fresh.Client(nomad.WithAddresses(fresh.URL(), cluster.URL("server-1")))
+		err := maintain.Join(within(t, 10*time.Second), client, []string{fresh.SerfAddr()}, urls(cluster))
+		assert.ErrorContains(t, err, cluster.URL("server-1")+": it is not in the same gossip pool")
+	})
+}
+
+func TestJoinThroughClientAgentFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		client := cluster.Client("client-1", nomad.WithAddresses(cluster.URL("client-1"), cluster.URL("server-1")))
+		assert.NoError(t, maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster)))
+		assert.ErrorIs(t, maintain.Join(within(t, time.Minute), cluster.Client("client-1"), []string{fresh.SerfAddr()}), nomad.ErrServerOnly)
+	})
+}
+
+func TestInvalidArguments(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	client, ctx := cluster.Client("server-1"), t.Context()
+	restart := func(context.Context, nomad.Member) error { return nil }
+	for name, err := range map[string]error{
+		"no address":     maintain.Join(ctx, client, nil),
+		"empty address":  maintain.Join(ctx, client, []string{""}),
+		"no client":      maintain.Join(ctx, nil, []string{"127.0.0.1:1"}),
+		"a zero option":  maintain.Remove(ctx, client, "server-3", survey.Option{}),
+		"no region":      maintain.Restart(ctx, client, "", restart),
+		"no function":    maintain.Restart(ctx, client, "global", nil),
+		"second regions": maintain.Restart(ctx, client, "global", restart, survey.WithRegions("eu")),
+	} {
+		assert.ErrorIs(t, err, nomad.ErrInvalidArgument, name)
+	}
+	assert.Empty(t, cluster.Agent("server-1").Requests())
+}
+
+// The Client lists the new server too, which may be a cluster of its own.
+func TestJoinWaitsForPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		alone := cluster.AddServer("alone", nomadtest.Unjoined(), nomadtest.Expect(1))
+		alone.Inject(nomadtest.Garbage(), nomadtest.On("/v1/status/peers"))
+		for _, client := range []*nomad.Client{
+			cluster.Client("server-1"), alone.Client(nomad.WithAddresses(cluster.URL("server-1"), alone.URL())),
+		} {
+			err := maintain.Join(within(t, 10*time.Second), client, []string{alone.SerfAddr()}, urls(cluster))
+			assert.ErrorContains(t, err, alone.URL()+" has not listed the Raft peers of the region global")
+		}
+		assert.Empty(t, receivers(cluster, "/v1/agent/join"))
+	})
+}

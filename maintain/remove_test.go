@@ -1,0 +1,230 @@
+package maintain_test
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/maintain"
+	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
+)
+
+const forceLeave = "/v1/agent/force-leave"
+
+// withDeadServer returns a cluster of five servers that server-1 leads and in which server-5 has
+// failed, and the entry of that server.
+func withDeadServer(t *testing.T, opts ...nomadtest.Option) (*nomadtest.Cluster, nomad.Member) {
+	cluster := nomadtest.New(t, append([]nomadtest.Option{nomadtest.Servers(5), nomadtest.Servers(1, nomadtest.Region("eu"))}, opts...)...)
+	require.True(t, cluster.Agent("server-1").TakeLead())
+	self, err := cluster.Client("server-5").Agent.Self(t.Context())
+	require.NoError(t, err)
+	cluster.Agent("server-5").Stop()
+	self.Member.Status = nomad.StatusFailed
+	return cluster, self.Member
+}
+
+func TestRemove(t *testing.T) {
+	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+		cluster, _ := withDeadServer(t, append(setUp, nomadtest.ClientAgents(1))...)
+		require.NoError(t, maintain.Remove(t.Context(), cluster.Client("client-1"), "server-5.global", urls(cluster)))
+		cluster.Agent("server-4").Leave()
+		require.NoError(t, maintain.Remove(t.Context(), cluster.Client("server-2"), "server-4", urls(cluster)))
+		assert.Len(t, statuses(t, cluster.Agent("server-1")), 4)
+		assert.Equal(t, []string{"server-1"}, receivers(cluster, forceLeave))
+	})
+}
+
+func TestRemoveChangesNothing(t *testing.T) {
+	for description, test := range map[string]struct {
+		change func(t *testing.T, c *nomadtest.Cluster)
+		name   string
+		kind   error
+		reason string
+	}{
+		"an unknown name":  {name: "server-9", kind: nomad.ErrNotFound, reason: "the members are server-6.eu, server-1.global, "},
+		"an empty name":    {name: " ", kind: nomad.ErrNotFound, reason: `no server is named ""`},
+		"a running server": {name: "server-2", kind: nomad.ErrConflict, reason: "server-2.global still responds at "},
+		"a server that is cut off": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) { c.Partition("server-2") },
+			name:   "server-2", kind: nomad.ErrConflict, reason: "reconnect it if it is only cut off",
+		},
+		"a server that is cut off and refuses the token": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) {
+				c.Partition("server-2")
+				c.Agent("server-2").Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("members", "self"))
+			},
+			name: "server-2", kind: nomad.ErrConflict, reason: "still responds",
+		},
+		"a server whose HTTP port hangs": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) { c.Agent("server-2").Inject(nomadtest.Stall()) },
+			name:   "server-2", kind: nomad.ErrConflict, reason: "gossip still lists server-2.global as alive after 2m0s",
+		},
+		"a short name in two regions": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) {
+				twin := nomad.Member{Name: "server-5.eu", Status: nomad.StatusLeft, Tags: map[string]string{"region": "eu"}}
+				c.Agent("server-1").Inject(testkit.KeepMember(twin))
+				c.Agent("server-6").Inject(testkit.KeepMember(twin))
+			},
+			name: "server-5", kind: nomad.ErrInvalidArgument, reason: "server-5.eu or server-5.global",
+		},
+		"another server has its ID": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) {
+				c.AddServer("heir").SetTag("id", c.Agent("server-5").ServerID())
+			},
+			name: "server-5", kind: nomad.ErrConflict, reason: "has been replaced by heir.global",
+		},
+		"another server has its address": {
+			change: func(t *testing.T, c *nomadtest.Cluster) {
+				_, port, err := net.SplitHostPort(c.Agent("server-5").RPCAddr())
+				require.NoError(t, err)
+				c.AddServer("heir").SetTag("port", port)
+			},
+			name: "server-5", kind: nomad.ErrConflict, reason: "has been replaced by heir.global",
+		},
+		"no quorum": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) { c.Agent("server-3").Stop(); c.Agent("server-4").Stop() },
+			name:   "server-5", kind: nomad.ErrNoLeader, reason: "removing a server requires a leader",
+		},
+	} {
+		t.Run(description, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, _ := withDeadServer(t)
+				if test.change != nil {
+					test.change(t, cluster)
+				}
+				known := map[string]string{}
+				for _, agent := range cluster.Agents() {
+					known[agent.MemberName()] = agent.URL()
+				}
+				addresses := survey.WithAddress(func(m nomad.Member) string { return known[m.Name] })
+				err := maintain.Remove(t.Context(), cluster.Client("server-1"), test.name, addresses)
+				assert.ErrorIs(t, err, test.kind)
+				assert.ErrorContains(t, err, test.reason)
+				assert.Empty(t, receivers(cluster, forceLeave))
+			})
+		})
+	}
+}
+
+// Without WithAddress, only the Client's own agent can be reached, as behind a load balancer.
+func TestRemoveWithUncheckedServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		client := cluster.Client("server-2")
+		require.ErrorIs(t, maintain.Remove(t.Context(), client, dead.Name), survey.ErrNotChecked)
+		require.Empty(t, receivers(cluster, forceLeave))
+		require.NoError(t, maintain.Remove(t.Context(), client, dead.Name, survey.WithUncheckedServers()))
+		assert.NotContains(t, statuses(t, cluster.Agent("server-1")), dead.Name)
+	})
+}
+
+// The followers server-2 and server-4 ignore the leader's prune. Each row decides what else is wrong with server-2.
+func TestRemoveAtFollowers(t *testing.T) {
+	for description, test := range map[string]struct {
+		status  nomad.MemberStatus
+		refuses string // the endpoint at which server-2 refuses the token
+		problem string
+	}{
+		"nothing":              {status: nomad.StatusLeft},
+		"it lists it as alive": {status: nomad.StatusAlive, problem: "gossip still lists server-5.global as alive"},
+		"the list is refused":  {status: nomad.StatusLeft, refuses: "members", problem: "it is not accepting requests yet"},
+		"the prune is refused": {status: nomad.StatusLeft, refuses: "force-leave", problem: "Permission denied"},
+	} {
+		t.Run(description, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, dead := withDeadServer(t)
+				client, follower := cluster.Client("server-1"), cluster.Agent("server-2")
+				cluster.Agent("server-4").Inject(testkit.KeepMember(dead))
+				if test.refuses != "" {
+					follower.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On(test.refuses), nomadtest.For(time.Hour))
+				}
+				listed := dead
+				listed.Status = test.status
+				follower.Inject(testkit.KeepMember(listed))
+
+				err := maintain.Remove(t.Context(), client, dead.Name, urls(cluster))
+				if test.problem != "" {
+					require.Error(t, err)
+					assert.Regexp(t, `^server-5.global was removed from Raft .*, but server-2.global may still list it: .*`+
+						test.problem+`.*; remove it again to finish$`, err.Error())
+					require.Equal(t, []string{"server-1", "server-4"}, receivers(cluster, forceLeave))
+					if test.refuses == "" {
+						return
+					}
+					time.Sleep(time.Hour)
+					require.Contains(t, statuses(t, follower), dead.Name)
+					err = maintain.Remove(t.Context(), client, dead.Name, urls(cluster))
+				}
+				require.NoError(t, err)
+				assert.Equal(t, []string{"server-1", "server-2", "server-4"}, receivers(cluster, forceLeave))
+				assert.ErrorIs(t, maintain.Remove(t.Context(), client, dead.Name, urls(cluster)), nomad.ErrNotFound)
+			})
+		})
+	}
+}
+
+func TestRemoveServerThatOnlyAFollowerKnowsAsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		dead.Tags = maps.Clone(dead.Tags)
+		dead.Tags["id"] = cluster.Agent("server-3").ServerID()
+		cluster.Agent("server-2").Inject(testkit.KeepMember(dead))
+		assert.ErrorIs(t, maintain.Remove(t.Context(), cluster.Client("server-1"), dead.Name, urls(cluster)), nomad.ErrConflict)
+		assert.Empty(t, receivers(cluster, forceLeave))
+	})
+}
+
+// A prune at a follower would remove the server again.
+func TestRemoveServerThatComesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		leader := cluster.Agent("server-1")
+		cluster.Agent("server-2").Inject(testkit.KeepMember(dead))
+		// The request for the peers is the last one before the followers have their turn.
+		leader.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			next(w, r)
+			cluster.Agent("server-5").Start()
+		}, nomadtest.On("/v1/status/peers"), nomadtest.Times(1))
+
+		err := maintain.Remove(t.Context(), leader.Client(), dead.Name, urls(cluster))
+		assert.ErrorContains(t, err, "server-5.global has rejoined")
+		assert.Equal(t, []string{"server-1"}, receivers(cluster, forceLeave))
+		assert.Equal(t, nomad.StatusAlive, statuses(t, leader)[dead.Name])
+	})
+}
+
+func TestRemoveWaitsForLeaderAndRaft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		leader, address := cluster.Agent("server-1"), cluster.Agent("server-5").RPCAddr()
+		cluster.Agent("server-2").Inject(testkit.KeepMember(dead))
+		remove := func(ctx context.Context) error {
+			return maintain.Remove(ctx, leader.Client(), dead.Name, urls(cluster))
+		}
+
+		ignored := leader.Inject(nomadtest.Status(200, ""), nomadtest.On("force-leave"))
+		require.EqualError(t, remove(t.Context()), "server-5.global is still a member")
+		ignored.Remove()
+
+		kept := leader.Inject(nomadtest.Status(200, fmt.Sprintf("[%q]", address)), nomadtest.On("/v1/status/peers"))
+		err := remove(within(t, 10*time.Second))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, address+" is still a Raft peer")
+		require.Equal(t, []string{"server-1"}, receivers(cluster, forceLeave))
+		kept.Remove()
+
+		require.NoError(t, remove(t.Context()), "a second run finishes the work")
+		assert.NotContains(t, statuses(t, cluster.Agent("server-2")), dead.Name)
+	})
+}
