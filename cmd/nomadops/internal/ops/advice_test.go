@@ -69,7 +69,7 @@ func portOf(agent *nomadtest.Agent) string {
 func TestAdviceWithoutTLSName(t *testing.T) {
 	for _, c := range []struct{ agent, line string }{
 		{"server-1", "status"},
-		{"server-1", "status -wait 0 -all-checked"},
+		{"server-1", "status -wait 0"},
 		{"client-1", "watch"},
 		{"client-1", "diff"},
 		{"client-1", "diff -write -"},
@@ -87,7 +87,7 @@ func TestAdviceWithoutTLSName(t *testing.T) {
 					matches(t, text, `NOMAD_TLS_SERVER_NAME.* the agent that you connect to`)
 					isPerHost := len(names) > 1
 					assert.Equal(t, isPerHost, strings.Contains(text, "list all servers"), text)
-					assert.Equal(t, strings.Contains(c.line, "-all-checked"), strings.Contains(text, "leave out -all-checked"))
+					assert.Equal(t, strings.Contains(c.line, "-wait"), strings.Contains(text, "use -all-checked=false"))
 				})
 			}
 		})

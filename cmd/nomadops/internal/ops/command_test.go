@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"maps"
 	"net/url"
 	"os"
@@ -27,6 +28,8 @@ type flagTrial struct {
 
 	// log collects what the runs have printed to standard error.
 	log string
+
+	runs int
 }
 
 // An outcome is what a run did, without the parts that differ between any two runs.
@@ -58,8 +61,14 @@ func (f *flagTrial) cluster(options ...nomadtest.Option) *nomadtest.Cluster {
 // run runs the command line with more flags at the first server of a cluster.
 func (f *flagTrial) run(cluster *nomadtest.Cluster, flags ...string) outcome {
 	agent := cluster.Agent("server-1")
+	if strings.HasSuffix(f.line, " gone") {
+		// Each run needs a server to remove, and a quorum without it.
+		f.runs++
+		cluster.AddServer(fmt.Sprint("spare-", f.runs))
+		cluster.AddServer(fmt.Sprint("gone-", f.runs)).Leave()
+	}
 	earlier := len(agent.Requests())
-	args := expand(f.line, "ADDRESS", agent.URL(), "FILE", filepath.Join(f.t.TempDir(), "file"))
+	args := expand(f.line, "ADDRESS", agent.URL(), "FILE", filepath.Join(f.t.TempDir(), "file"), "gone", fmt.Sprint("gone-", f.runs))
 	// The time limit ends the subcommands that would run forever.
 	ctx, cancel := context.WithTimeout(f.t.Context(), 10*time.Second)
 	defer cancel()
@@ -167,6 +176,7 @@ func TestCommonFlags(t *testing.T) {
 		{"logs -since 1h -node-id client-1 -server-id all -self", nil},
 		{"diff", nil},
 		{"join -expect 1", []string{"port", "https"}},
+		{"remove -all-checked=false gone", nil},
 		{"bundle -o FILE -duration 0 -pprof-duration 0", nil},
 		{"bundle -o FILE -duration 0 -pprof-duration 0 -server-id none", []string{"port", "https"}},
 		{"profile -type threadcreate -o FILE", []string{"port", "https"}},

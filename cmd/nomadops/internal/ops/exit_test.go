@@ -55,6 +55,7 @@ var earlyEnds = []earlyEnd{
 	{"diff", "/v1/agent/self", 2, 0, unwritten, 2, unwritten},
 	{"diff -every 2s", "compared", 0, 0, unwritten, 2, unwritten},
 	{"join -expect 4", "not yet", 2, 1, 2, 2, 2},
+	{"remove server-3", "/v1/agent/members", 2, unwritten, 1, unwritten, 1},
 	{"bundle -since 0 -pprof-duration 0 -o -", "/v1/agent/monitor", 2, 2, 2, 2, 2},
 	{"profile -o -", "/v1/agent/pprof/profile", 1, 0, 1, 2, 1},
 	{"rotate-key -out new.key", "/v1/agent/keyring/install", 1, 1, 0, 2, 2},

@@ -88,6 +88,11 @@ func (f *flagSet) every(value *time.Duration, defaultValue time.Duration, usage 
 	return f.duration(value, "every", defaultValue, min(defaultValue, time.Nanosecond), usage)
 }
 
+// allChecked adds the flag -all-checked, which is on by default.
+func (f *flagSet) allChecked(value *bool, usage string) cli.Flag {
+	return f.add(&cli.BoolFlag{Name: "all-checked", Usage: usage, Value: true, Destination: value})
+}
+
 // A choiceFlag is a flag with a fixed set of values, which shell completion offers.
 type choiceFlag struct {
 	*cli.StringFlag

@@ -61,13 +61,12 @@ func TestHelpKeepsWarnings(t *testing.T) {
 			"This needs no token",
 			"NO LEADER only if at least half",
 			"on the smaller side of a partition, so check the other servers before an outage recovery",
-			"Add -all-checked, so that it does not go on while a server is not checked",
-			"-min-healthy-time, so that a server that keeps crashing does not pass",
+			"Every server must be checked at its own address",
 			"If you list several addresses, leave out load balancers",
 			"reserves nothing, so run only one restart or replacement in a region at a time",
-			"Stopping the only server of a region always causes an outage",
-			"-wait can exit with 0 although that server is not safe to stop",
-			"Set -region to the region that you are restarting",
+			"call it only after the last server has really stopped",
+			"A region's only server is never safe to stop",
+			"set -region to the region that you are restarting",
 		},
 		"watch": {"needs the same addresses and ACL token as nomadops status"},
 		"logs": {
@@ -81,7 +80,11 @@ func TestHelpKeepsWarnings(t *testing.T) {
 		},
 		"join": {
 			"needs node:read and, from Nomad 2.1 on, agent:write",
-			"Never join two clusters that have the same region name",
+			"Joining two clusters that have the same region name can replace the data of one",
+		},
+		"remove": {
+			"needs node:read and agent:write. It is sent to every server",
+			"It cannot tell a dead server from one that hangs",
 		},
 		"bundle": {
 			"needs agent:write, node:read and operator:read, and list-jobs and read-job in all namespaces",
@@ -99,7 +102,7 @@ func TestHelpKeepsWarnings(t *testing.T) {
 			"Run it on one host only",
 			"cannot notice a rotation that is resumed at the same time",
 			"always rotates the key in all regions",
-			"It can overlook a server",
+			"it can overlook a server",
 			"Before you start a server that has missed a rotation",
 		},
 		"exporter": {

@@ -41,8 +41,10 @@ func TestClusterWithSameNames(t *testing.T) {
 		changeMembers(t, production.Agent("server-2"), func(m *nomad.Member) {
 			twin := staging.Agent(strings.TrimSuffix(m.Name, ".global"))
 			m.Port = netip.MustParseAddrPort(twin.SerfAddr()).Port()
+			_, m.Tags["port"], _ = strings.Cut(twin.RPCAddr(), ":")
 			m.Tags["id"] = "twin-of-" + twin.ServerID()
 		})
+		production.Agent("server-2").Inject(nomadtest.Status(200, `"`+staging.Agent("server-1").RPCAddr()+`"`), nomadtest.On("/v1/status/leader"))
 		port := strings.TrimPrefix(staging.URL("server-1"), "http://127.0.0.1:")
 		for _, args := range [][]string{{"status"}, {"status", "-wait", "1m"}} {
 			got := run(t, production.Agent("server-2"), append(args, "-port", port)...)

@@ -14,7 +14,10 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/surveyhook"
+	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // joinOptions holds the flags and arguments of nomadops join.
@@ -22,6 +25,7 @@ type joinOptions struct {
 	commonOptions
 	every           time.Duration
 	expect          int
+	allChecked      bool
 	gossipAddresses []string
 }
 
@@ -43,8 +47,12 @@ func newJoinCommand(prog *program) *cli.Command {
 func (opts *joinOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.every(&opts.every, time.Second, "retry at this `interval`")
 	f.int(&opts.expect, "expect", 0, 0, "wait until this `number` of members is alive, including existing ones")
+	f.allChecked(&opts.allChecked,
+		"join a server only after asking it whether it is another cluster;\n-all-checked=false also joins those that cannot be asked")
 	f.afterParse(func() error {
-		f.warnUnused("because join contacts only the agents at -address", common.port, common.https)
+		if len(opts.gossipAddresses) == 0 && !opts.demo {
+			f.warnUnused("without an address to join", common.port, common.https)
+		}
 		return nil
 	})
 }
@@ -64,47 +72,42 @@ func runJoin(ctx context.Context, opts joinOptions, conn *connection, out *print
 		return errors.New("give the addresses to join, or use -expect to wait for members (see -h)")
 	}
 
-	j := &joiner{opts: opts, client: conn.bestClient(ctx), region: conn.region, out: out, printed: map[string]bool{}}
+	j := &joiner{opts: opts, conn: conn, client: conn.bestClient(ctx), out: out, printed: map[string]bool{}}
 	joinCtx, cancel := context.WithTimeout(ctx, opts.timeout)
 	defer cancel()
-	var last *joinResult
-	for {
-		result, err := warmUp(joinCtx, conn, out, func() (*joinResult, error) { return j.attempt(joinCtx) })
-		timedOut := joinCtx.Err() != nil
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case timedOut && last != nil && (err != nil || len(result.problems) > 0):
-			// The timeout has cut this attempt short, so the previous one has the real problems.
-			if err == nil {
-				last.members = result.members
-			}
-		case conn.token == "" && acltoken.IsRefused(err) && responseContains(err, "Permission denied"): // not a proxy's 403
-			return fmt.Errorf("%w; set -token or NOMAD_TOKEN, or if the cluster is new and has no token yet, list its "+
-				"servers in server_join in their configuration, and check them with nomadops status -self", err)
-		case err != nil:
-			return err
-		default:
-			last = result
-		}
-		if len(last.problems) == 0 {
-			alive := plural(countAlive(last.members), "member")
-			printJoinResult(out, last, "all servers have joined: "+alive+" alive, and there is a leader")
-			return nil
-		}
-		if last.permanent || timedOut {
-			printJoinResult(out, last, "the join is incomplete")
-			return errProblems
-		}
-		sleep(joinCtx, opts.every)
+	result, err := j.join(joinCtx)
+	if err == nil && result == nil {
+		result, err = j.settle(joinCtx)
 	}
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case conn.token == "" && acltoken.IsRefused(err) && responseContains(err, "Permission denied"): // not a proxy's 403
+		return fmt.Errorf("%w; set -token or NOMAD_TOKEN", err)
+	case err != nil:
+		return err
+	case len(result.problems) == 0 && result.members == nil:
+		printJoinResult(out, result, "all servers have joined, and there is a leader")
+		return nil
+	case len(result.problems) == 0:
+		alive := plural(countAlive(result.members), "member")
+		printJoinResult(out, result, "all servers have joined: "+alive+" alive, and there is a leader")
+		return nil
+	}
+	if result.members == nil {
+		membersCtx, cancel := context.WithTimeout(ctx, directTimeout)
+		defer cancel()
+		result.members, _ = j.client.Agent.Members(membersCtx) // They only add a table to the problems.
+	}
+	printJoinResult(out, result, "the join is incomplete")
+	return errProblems
 }
 
-// A joiner makes the attempts of nomadops join, and prints their progress.
+// A joiner runs nomadops join, and prints its progress.
 type joiner struct {
 	opts   joinOptions
+	conn   *connection
 	client *nomad.Client
-	region string // from -region or NOMAD_REGION
 	out    *printer
 
 	// printed holds the notes that have been printed, so that later attempts do not repeat them.
@@ -113,78 +116,101 @@ type joiner struct {
 	sawNoLeader bool
 }
 
-// A joinResult is the state of the cluster after one attempt to join all addresses.
+// A joinResult is the state of the cluster after a join. members is nil if they cannot be listed.
 type joinResult struct {
 	members  *nomad.Members
 	problems []string
-
-	// permanent is set if a gossip key or a gossip port is wrong, which no retry can fix.
-	permanent bool
 }
 
-// wrongKeyPhrases identifies Serf's messages about a wrong gossip key. A single word would not do,
-// because a message can also contain a host name such as s4.crypto.internal.
-var wrongKeyPhrases = []string{"is encrypted", "not encrypted", "encryption version", "could decrypt", "cannot decrypt", "to decrypt"}
-
-// wrongKeyAdvice explains a message of Serf that contains one of the wrongKeyPhrases.
-func wrongKeyAdvice(reason string) string {
-	// Serf gives this message for any unencrypted response, even one from the HTTP port.
-	if strings.Contains(reason, "remote state is not encrypted") {
-		return "the server has a different gossip key, or this is not its gossip port; check server.encrypt and the port"
+// join joins the addresses, if there are any. The result is nil if all of them are members, and
+// otherwise says why not.
+func (j *joiner) join(ctx context.Context) (*joinResult, error) {
+	if len(j.opts.gossipAddresses) == 0 {
+		return nil, nil
 	}
-	return "the server has a different gossip key; check server.encrypt"
-}
-
-// attempt joins each address separately, because for a list the agent reports only how many joins
-// succeeded, not which ones. It then checks that the servers are members of one cluster and that
-// there is a leader.
-func (j *joiner) attempt(ctx context.Context) (*joinResult, error) {
-	result := new(joinResult)
-	var contacted []string
-	for _, address := range j.opts.gossipAddresses {
-		joined, err := j.client.Agent.Join(ctx, address)
-		if response, ok := errors.AsType[*nomad.APIError](err); ok && errors.Is(err, nomad.ErrJoinFailed) {
-			reason := joinFailureReason(response, address)
-			if containsAny(strings.ToLower(reason), wrongKeyPhrases) {
-				result.permanent = true
-				reason = wrongKeyAdvice(reason) + ": " + reason
-			}
-			j.addProblem(result, address+": "+reason)
-			continue
+	onWait := survey.WithOnWait(func(reason error) {
+		for _, problem := range problemsOf(reason) {
+			j.noteOnce("not yet: " + problem)
 		}
-		if err != nil {
-			return nil, err
-		}
-		contacted = append(contacted, address)
-		if joined.Warning != "" {
-			j.noteOnce(joined.Warning)
-		}
-	}
-
-	var err error
-	if result.members, err = j.client.Agent.Members(ctx); err != nil {
-		if len(contacted) > 0 {
-			err = fmt.Errorf("the join with %s was made, but cannot be confirmed: %w", strings.Join(contacted, ", "), err)
+	})
+	// -timeout limits the whole command, and so would let one server that hangs use up all its time.
+	timeout := survey.WithTimeout(min(j.opts.timeout, survey.DefaultTimeout))
+	options := j.conn.lookOptions(checkingAll(j.opts.allChecked), onWait, timeout)
+	ctx = surveyhook.WithProgress(ctx, surveyhook.Progress{Interval: j.opts.every, Note: j.noteOnce})
+	client := j.conn.listingAll(j.client)
+	var problems []string
+	_, err := warmUp(ctx, j.conn, j.out, func() (any, error) {
+		err := maintain.Join(ctx, client, j.opts.gossipAddresses, options...)
+		if problems = problemsOf(err); problems != nil {
+			return nil, nil
 		}
 		return nil, err
+	})
+	if problems == nil {
+		return nil, err
 	}
-	// A successful join does not prove membership: the pool rejects a server whose name is taken.
-	for _, address := range contacted {
-		if err := checkMember(ctx, result.members, address); err != nil {
-			j.addProblem(result, address+": "+err.Error())
-		} else {
-			j.noteOnce("joined " + address)
+	return &joinResult{problems: problems}, nil
+}
+
+// problemsOf returns a line for each problem that an error of package maintain lists.
+func problemsOf(err error) []string {
+	list, ok := errors.AsType[problemList](err)
+	if !ok {
+		return nil
+	}
+	var lines []string
+	for _, problem := range list.Problems() {
+		lines = append(lines, explainBriefly(problem))
+	}
+	return lines
+}
+
+// settle waits until the members are as many as -expect asks for, are one cluster, and have a leader.
+// If the context ends first, the result has the problems.
+func (j *joiner) settle(ctx context.Context) (*joinResult, error) {
+	var last *joinResult
+	for {
+		result, err := warmUp(ctx, j.conn, j.out, func() (*joinResult, error) { return j.check(ctx) })
+		timedOut := ctx.Err() != nil
+		switch {
+		case timedOut && last != nil && (err != nil || len(result.problems) > 0):
+			// The timeout has cut this check short, so the previous one has the real problems.
+			if err == nil {
+				last.members = result.members
+			}
+		case err != nil:
+			return nil, err
+		default:
+			last = result
 		}
+		if len(last.problems) == 0 || timedOut {
+			return last, nil
+		}
+		sleep(ctx, j.opts.every)
 	}
-	if alive := countAlive(result.members); alive < j.opts.expect {
+}
+
+// check is one check of settle.
+func (j *joiner) check(ctx context.Context) (*joinResult, error) {
+	result := new(joinResult)
+	members, err := j.client.Agent.Members(ctx)
+	if acltoken.IsRefused(err) && j.opts.expect == 0 {
+		// A new cluster has no token yet, and a new server may not know it yet. The join has then been
+		// confirmed by the Raft peers.
+		j.checkLeader(ctx, result)
+		return result, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	result.members = members
+	if alive := countAlive(members); alive < j.opts.expect {
 		j.addProblem(result, fmt.Sprintf("%d of %d members are alive", alive, j.opts.expect))
 	}
 	if len(result.problems) == 0 {
 		j.checkLeader(ctx, result)
 	}
-	if !result.permanent {
-		j.checkOneCluster(ctx, result)
-	}
+	j.checkOneCluster(ctx, result)
 	return result, nil
 }
 
@@ -243,11 +269,15 @@ func (j *joiner) separateServers(ctx context.Context, members *nomad.Members) ([
 // checkLeader adds a problem to the result unless the agent's region has a leader, and so does the
 // region that -region or NOMAD_REGION names.
 func (j *joiner) checkLeader(ctx context.Context, result *joinResult) {
-	own, err := j.client.With(nomad.WithRegion(result.members.ServerRegion))
+	var ownRegion string // An empty name stands for the agent's region too.
+	if result.members != nil {
+		ownRegion = result.members.ServerRegion
+	}
+	own, err := j.client.With(nomad.WithRegion(ownRegion))
 	if err == nil {
 		_, err = own.Status.Leader(ctx)
 	}
-	if err == nil && j.region != "" && j.region != result.members.ServerRegion {
+	if err == nil && j.conn.region != "" && j.conn.region != ownRegion {
 		_, err = j.client.Status.Leader(ctx)
 	}
 	if err == nil {
@@ -276,14 +306,6 @@ func (j *joiner) noteOnce(text string) {
 	}
 }
 
-// joinFailureReason extracts the reason from a message of Serf, which has the form
-// "1 error occurred: * failed to join ADDRESS: REASON".
-func joinFailureReason(response *nomad.APIError, address string) string {
-	_, item, _ := strings.Cut(response.Message, "* ")
-	item = cmp.Or(item, response.Message)
-	return strings.TrimSpace(strings.TrimPrefix(item, "failed to join "+address+": "))
-}
-
 func countAlive(members *nomad.Members) int {
 	n := 0
 	for member := range members.All() {
@@ -304,12 +326,15 @@ var memberColumns = []column[nomad.Member]{
 // printJoinResult prints a summary, the remaining problems and the members. With -json, only the
 // members go to standard output.
 func printJoinResult(out *printer, result *joinResult, summary string) {
+	members := slices.Collect(cmp.Or(result.members, new(nomad.Members)).All())
 	if !out.json {
 		out.printText(summary, result.problems...)
-		printTable(out, memberColumns, slices.Collect(result.members.All()))
+		if len(members) > 0 {
+			printTable(out, memberColumns, members)
+		}
 		return
 	}
-	for member := range result.members.All() {
+	for _, member := range members {
 		out.printJSON(map[string]any{
 			"name":    member.Name,
 			"address": member.SerfAddr().String(),

@@ -16,6 +16,35 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
+// joinUnasked runs nomadops join with servers that it cannot ask, because those of nomadtest share an IP
+// address. Package maintain tests the questions.
+func joinUnasked(t *testing.T, agent *nomadtest.Agent, args ...string) result {
+	t.Helper()
+	return run(t, agent, append([]string{"join", "-all-checked=false"}, args...)...)
+}
+
+// TestJoinAsksFirst joins a new server, and a server that is a cluster of its own.
+func TestJoinAsksFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		agent := cluster.Agent("server-1")
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		got := run(t, agent, "join", "-timeout", "5s", fresh.SerfAddr())
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `^  \S+: cannot ask the server whether it is another cluster: .* use -port; to join it unasked, use -all-checked=false$`)
+		got = run(t, agent, "join", "-port", portOf(fresh), fresh.SerfAddr())
+		assert.Zero(t, got.code, got.out)
+
+		alone := cluster.AddServer("alone", nomadtest.Unjoined(), nomadtest.Expect(1))
+		started := time.Now()
+		got = joinUnasked(t, agent, "-port", portOf(alone), alone.SerfAddr())
+		assert.Equal(t, 1, got.code)
+		assert.Less(t, time.Since(started), time.Second, "waiting does not help")
+		matches(t, got.out, `^  \S+ and \S+ are separate clusters of the region global, `)
+		assert.NotContains(t, got.out, "alone.global")
+	})
+}
+
 // TestJoin joins a server that starts late, one that nobody runs, and one with another key, to a pool that had three members
 // before.
 func TestJoin(t *testing.T) {
@@ -25,12 +54,12 @@ func TestJoin(t *testing.T) {
 		late := cluster.AddServer("late", nomadtest.Unjoined())
 		late.Stop()
 		time.AfterFunc(time.Minute, late.Start)
-		got := run(t, agent, "join", late.SerfAddr(), cluster.Agent("server-2").SerfAddr())
+		got := joinUnasked(t, agent, late.SerfAddr(), cluster.Agent("server-2").SerfAddr())
 		assert.Zero(t, got.code, got.out)
 		matches(t, got.out, `^all servers have joined: 4 members alive`)
 
 		started := time.Now()
-		got = run(t, agent, "join", cluster.Agent("server-2").SerfAddr(), "127.0.0.1:1")
+		got = joinUnasked(t, agent, cluster.Agent("server-2").SerfAddr(), "127.0.0.1:1")
 		assert.Equal(t, 1, got.code, "the address that can be joined does not hide the other one")
 		assert.GreaterOrEqual(t, time.Since(started), 2*time.Minute)
 		matches(t, got.out, `^the join is incomplete\n  127.0.0.1:1: .*connection refused$`)
@@ -38,14 +67,14 @@ func TestJoin(t *testing.T) {
 
 		started = time.Now()
 		other := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("other")), nomadtest.GossipKey(randomGossipKey()))
-		got = run(t, agent, "join", cluster.Agent("server-2").SerfAddr(), other.Agent("other").SerfAddr())
+		got = joinUnasked(t, agent, cluster.Agent("server-2").SerfAddr(), other.Agent("other").SerfAddr())
 		assert.Equal(t, 1, got.code)
 		assert.Less(t, time.Since(started), time.Second, "waiting does not help")
 		matches(t, got.out, `^the join is incomplete\n  127.0.0.1:\d+: the server has a different gossip key; check server.encrypt: `)
 
 		cluster.Agent("server-2").Stop()
 		cluster.Agent("server-3").Stop()
-		got = run(t, agent, "join", "-timeout", "7s", late.SerfAddr())
+		got = joinUnasked(t, agent, "-timeout", "7s", late.SerfAddr())
 		matches(t, got.out, `^the join is incomplete\n  there is no leader$`)
 		cluster.Agent("server-3").Start()
 		got = run(t, agent, "join", "-expect", "4", "-timeout", "10s")
@@ -71,7 +100,7 @@ func TestJoinGivesUpOnlyForKey(t *testing.T) {
 			body := `{"num_joined": 0, "error": "1 error occurred:\n\t* ` + test.message + `\n\n"}`
 			agent.Inject(nomadtest.Status(200, body), nomadtest.On("join"))
 			started := time.Now()
-			got := run(t, agent, "join", "-timeout", "10s", test.host)
+			got := joinUnasked(t, agent, "-timeout", "10s", test.host)
 			assert.Equal(t, 1, got.code)
 			assert.Contains(t, got.out, test.message)
 			assert.Equal(t, test.isWrongKey, strings.Contains(got.out, "different gossip key"), got.out)
@@ -94,7 +123,7 @@ func TestJoinAtHTTPPort(t *testing.T) {
 			body := `{"num_joined": 0, "error": "1 error occurred:\n\t* failed to join 127.0.0.1:1: ` + message + `\n\n"}`
 			agent.Inject(nomadtest.Status(200, body), nomadtest.On("join"))
 			started := time.Now()
-			got := run(t, agent, "join", "127.0.0.1:1")
+			got := joinUnasked(t, agent, "127.0.0.1:1")
 			assert.Equal(t, 1, got.code)
 			assert.Less(t, time.Since(started), time.Second, "waiting does not help")
 			matches(t, got.out, `^  127.0.0.1:1: the server has a different gossip key.*: `+message+`$`)
@@ -111,12 +140,12 @@ func TestRefusedMember(t *testing.T) {
 		agent.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
 			io.WriteString(w, `{"num_joined":1,"error":"","warning":"joining without agent:write is deprecated"}`)
 		}, nomadtest.On("/v1/agent/join"))
-		got := run(t, agent, "join", "-timeout", "5s", "127.0.0.1:1", "server-2.global/"+address)
+		got := joinUnasked(t, agent, "-timeout", "5s", "127.0.0.1:1", "server-2.global/"+address)
 		assert.Equal(t, 1, got.code)
 		matches(t, got.out, `^the join is incomplete\n  127.0.0.1:1: the server responds, but no member has this address; .* has the same name\n\n`)
-		matches(t, got.log, `^nomadops: joining without agent:write is deprecated\nnomadops: not yet: 127.0.0.1:1: the server responds, but no member has this address; .*\nnomadops: joined server-2.global/`+address+`\n$`)
+		matches(t, got.log, `^nomadops: joining without agent:write is deprecated\nnomadops: joined server-2.global/`+address+`\nnomadops: not yet: 127.0.0.1:1: the server responds, but no member has this address; .*\n$`)
 		assert.Equal(t, 3, strings.Count(got.log, "\n"))
-		assert.Zero(t, run(t, agent, "join", "localhost:"+address[strings.LastIndex(address, ":")+1:]).code)
+		assert.Zero(t, joinUnasked(t, agent, "localhost:"+address[strings.LastIndex(address, ":")+1:]).code)
 	})
 }
 
@@ -124,12 +153,15 @@ func TestJoinWithoutToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.ACLs())
 		address := cluster.AddServer("new", nomadtest.Unjoined()).SerfAddr()
-		got := run(t, cluster.Agent("server-1"), "join", address)
-		assert.Equal(t, 2, got.code)
-		matches(t, got.log, `the join with `+address+` was made, but cannot be confirmed: .*node:read; set -token .* server_join `)
+		got := joinUnasked(t, cluster.Agent("server-1"), address)
+		assert.Zero(t, got.code, got.out+got.log)
+		matches(t, got.out, `^all servers have joined, and there is a leader$`)
 
-		cluster.Agent("server-1").Inject(nomadtest.Status(403, "<html>a proxy</html>"))
-		assert.NotContains(t, run(t, cluster.Agent("server-1"), "join", address).log, "server_join")
+		cluster.Agent("server-1").Inject(nomadtest.Status(403, "<html>a proxy</html>"), nomadtest.On("members"))
+		got = joinUnasked(t, cluster.Agent("server-1"), address)
+		assert.Equal(t, 2, got.code)
+		matches(t, got.log, `the join with `+address+` was made, but cannot be confirmed: `)
+		assert.NotContains(t, got.log, "set -token")
 	})
 }
 
@@ -140,7 +172,7 @@ func TestJoinSaysWhyAtOnce(t *testing.T) {
 		ctx, interrupt := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer interrupt()
 		var log buffer
-		assert.Equal(t, 2, Run(ctx, []string{"join", "-address", agent.URL(), "127.0.0.1:1"}, io.Discard, &log))
+		assert.Equal(t, 2, Run(ctx, []string{"join", "-all-checked=false", "-address", agent.URL(), "127.0.0.1:1"}, io.Discard, &log))
 		matches(t, log.String(), `^nomadops: not yet: 127.0.0.1:1: .*connection refused$`)
 	})
 }
@@ -148,7 +180,7 @@ func TestJoinSaysWhyAtOnce(t *testing.T) {
 // TestJoinTimeoutDuringAttempt has an agent that reports a separate cluster for a few attempts, and
 // then holds one kind of request until the timeout ends the attempt.
 func TestJoinTimeoutDuringAttempt(t *testing.T) {
-	for _, endpoint := range []string{"join", "members", "/v1/status/leader", "/v1/status/peers"} {
+	for _, endpoint := range []string{"members", "/v1/status/leader", "/v1/status/peers"} {
 		t.Run(endpoint, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(2, nomadtest.Expect(1)))
@@ -178,10 +210,10 @@ func TestJoinTimeoutKeepsMembers(t *testing.T) {
 			late.Start()
 			agent.Inject(nomadtest.Stall(), nomadtest.On("/v1/status/leader"))
 		})
-		got := run(t, agent, "join", "-json", "-timeout", "4s", late.SerfAddr())
+		got := joinUnasked(t, agent, "-json", "-timeout", "4s", late.SerfAddr())
 		assert.Equal(t, 1, got.code)
 		assert.Contains(t, got.out, `"name":"late.global","status":"alive"`)
-		matches(t, got.log, `^nomadops: the join is incomplete; .*connection refused$`)
+		matches(t, got.log, `^nomadops: the join is incomplete; no leader responds: timed out`)
 	})
 }
 
@@ -195,8 +227,8 @@ func TestJoinSeparateClusters(t *testing.T) {
 		third := cluster.AddServer("server-3", nomadtest.Unjoined(), nomadtest.Expect(1)).SerfAddr()
 		agent.Inject(nomadtest.Status(200, `["`+agent.RPCAddr()+`"]`), nomadtest.On("/v1/status/peers"), nomadtest.For(7*time.Minute))
 		for _, args := range [][]string{
-			{"join", second, third},
-			{"join", second, third, "127.0.0.1:1"},
+			{"join", "-all-checked=false", second, third},
+			{"join", "-all-checked=false", second, third},
 			{"join", "-expect", "3"},
 		} {
 			started := time.Now()
@@ -266,7 +298,7 @@ func TestJoinOneCluster(t *testing.T) {
 				assert.Zero(t, got.code, got.out+got.log)
 				var regions []string
 				for _, r := range agent.Requests() {
-					if r.Path == "/v1/status/peers" {
+					if r.Path == "/v1/status/peers" && !r.Query.Has("stale") {
 						regions = append(regions, r.Query.Get("region"))
 					}
 				}
@@ -363,7 +395,7 @@ func TestJoinWrongKeyWithoutLeader(t *testing.T) {
 		other := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("other")), nomadtest.GossipKey(randomGossipKey()))
 
 		started := time.Now()
-		got := run(t, cluster.Agent("server-1"), "join", other.Agent("other").SerfAddr())
+		got := joinUnasked(t, cluster.Agent("server-1"), other.Agent("other").SerfAddr())
 		assert.Equal(t, 1, got.code)
 		assert.Less(t, time.Since(started), time.Second, "waiting does not help")
 		matches(t, got.out, `^the join is incomplete\n  127.0.0.1:\d+: the server has a different gossip key`)

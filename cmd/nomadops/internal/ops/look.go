@@ -14,7 +14,7 @@ import (
 const addressAdvice = "list all servers in -address, or set their HTTP port with -port"
 
 // rulesOutAddress reports whether package survey has found that addressAdvice would not help. err is
-// a RegionServer.NotChecked or a survey.ErrNotChecked.
+// a RegionServer.NotChecked.
 func rulesOutAddress(err error) bool {
 	var cause interface{ RulesOutAddress() bool }
 	return errors.As(err, &cause) && cause.RulesOutAddress()
@@ -56,6 +56,14 @@ func (conn *connection) quickLook(ctx context.Context, shouldAsk func(nomad.Memb
 func everyServer(nomad.Member) bool { return true }
 func noServer(nomad.Member) bool    { return false }
 
+// checkingAll returns the option for the value of -all-checked.
+func checkingAll(allChecked bool) survey.Option {
+	if allChecked {
+		return survey.WithAllServersChecked()
+	}
+	return survey.WithUncheckedServers()
+}
+
 // allRegions makes a look cover every region, even if -region is set.
 func allRegions() survey.Option { return survey.WithRegions() }
 
@@ -82,6 +90,22 @@ func (conn *connection) bestClient(ctx context.Context) *nomad.Client {
 		return conn.clients[0]
 	}
 	return conn.clientFor(cluster, "")
+}
+
+// listingAll returns a copy of first that lists the addresses of all agents at -address, with its own
+// before the others. It returns first itself if the library cannot list them together.
+func (conn *connection) listingAll(first *nomad.Client) *nomad.Client {
+	addresses := []string{first.Address()}
+	for _, client := range conn.clients {
+		if client.Address() != first.Address() {
+			addresses = append(addresses, client.Address())
+		}
+	}
+	all, err := first.With(nomad.WithAddresses(addresses...))
+	if err != nil {
+		return first
+	}
+	return all
 }
 
 // covers reports whether the subcommand covers a region.

@@ -11,7 +11,6 @@ import (
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/transport"
-	"github.com/nomad-go/nomad/survey"
 )
 
 // explain returns an error as one line for an operator. A failed request is shown as the address of
@@ -83,6 +82,9 @@ func adviceFor(err error) string {
 	if response, ok := errors.AsType[*nomad.APIError](err); ok {
 		return adviceForResponse(response, reason)
 	}
+	var unchecked interface {
+		Advice(addresses, port, optOut string) string
+	}
 	switch {
 	case errors.As(err, new(x509.HostnameError)):
 		return reason + "; set -tls-server-name or NOMAD_TLS_SERVER_NAME to a name " +
@@ -90,13 +92,10 @@ func adviceFor(err error) string {
 			"or client.<region>.nomad for a client agent"
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return reason + "; set -ca-cert or NOMAD_CACERT"
-	case errors.Is(err, survey.ErrNotChecked):
-		const relyOnLeader = "to rely on the leader's report instead, leave out -all-checked"
-		if rulesOutAddress(err) {
-			return relyOnLeader
-		}
-		return "if an address is wrong, list all servers in -address, without a load balancer, or set their " +
-			"HTTP port with -port; " + relyOnLeader
+	case errors.As(err, &unchecked):
+		return unchecked.Advice("-address", "-port", "-all-checked=false")
+	case errors.As(err, new(interface{ AdvisesRegion() })):
+		return "to ask about one region only, use -region"
 	case errors.Is(err, nomad.ErrStreamEnded):
 		return "the agent stopped, or the connection was lost"
 	case errors.Is(err, nomad.ErrResponseTooLarge):

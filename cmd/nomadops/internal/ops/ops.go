@@ -158,6 +158,7 @@ func subcommands(prog *program) []*cli.Command {
 		newLogsCommand(prog),
 		newDiffCommand(prog),
 		newJoinCommand(prog),
+		newRemoveCommand(prog),
 		newBundleCommand(prog),
 		newProfileCommand(prog),
 		newRotateKeyCommand(prog),

@@ -262,7 +262,7 @@ func TestOtherAgents(t *testing.T) {
 	cluster.Agent("server-1").Inject(nomadtest.Status(403, "Permission denied"), nomadtest.On("members")) // It has just started.
 	addresses := refusingAddress(t) + ", " + cluster.URL("server-1") + ", " + cluster.URL("server-3") + "," + cluster.URL("server-2")
 	t.Setenv("NOMAD_ADDR", "a flag wins over a variable that cannot be used")
-	matches(t, runAs(t, "nomadops", "status", "-address", addresses).out, `^global: server-\d leads.*; 3 of 4 servers alive$`)
+	matches(t, runAs(t, "nomadops", "status", "-address", addresses).out, `^global: server-\d leads.*; 3 of 4 servers alive, 2 of them only according to the leader$`)
 	matches(t, runAs(t, "nomadops", "status").log, "want http://host:port")
 }
 

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -28,6 +29,7 @@ type rotateKeyOptions struct {
 	keyFile    string
 	outputPath string
 	keep       bool
+	allowFewer bool
 }
 
 func newRotateKeyCommand(prog *program) *cli.Command {
@@ -47,6 +49,7 @@ func (opts *rotateKeyOptions) bindFlags(f *flagSet, common commonFlags) {
 	keyFile := f.string(&opts.keyFile, "key-file", "", "`file` with the new key in base64, or - for standard input")
 	output := f.string(&opts.outputPath, "out", "", "generate a random key, and write it to this new `file`")
 	f.bool(&opts.keep, "keep", "do not remove the other keys")
+	f.bool(&opts.allowFewer, "allow-fewer", "accept a region that was shrunk below its bootstrap_expect on purpose")
 	f.exclusive(keyFile, output)
 	f.afterParse(func() error {
 		f.warnUnused("because the key is always rotated in all regions", common.region)
@@ -79,7 +82,7 @@ func runRotateKey(ctx context.Context, opts rotateKeyOptions, conn *connection, 
 		out.note("%s", line)
 	}
 
-	r := &rotation{cluster: cluster, client: conn.clientFor(cluster, ""), key: key, keyFile: opts.keyFile}
+	r := &rotation{cluster: cluster, client: conn.clientFor(cluster, ""), key: key, keyFile: opts.keyFile, allowFewer: opts.allowFewer}
 	for _, step := range r.steps(opts) {
 		result := "done"
 		detail, err := r.run(ctx, step)
@@ -146,6 +149,9 @@ type rotation struct {
 	// has been saved.
 	keyFile string
 
+	// allowFewer is the value of -allow-fewer.
+	allowFewer bool
+
 	// firstKeyring is the keyring that the servers had at the first step. It is nil until then.
 	firstKeyring *nomad.Keyring
 }
@@ -186,6 +192,9 @@ func (r *rotation) run(ctx context.Context, step rotationStep) (detail string, e
 	if err := r.checkLeaders(); err != nil {
 		return "", err
 	}
+	if err := r.checkOverlooked(); err != nil {
+		return "", err
+	}
 	keyring, err := r.client.Agent.ListKeys(ctx)
 	if err != nil {
 		return "", err
@@ -224,7 +233,7 @@ func (r *rotation) checkMembers(ctx context.Context) error {
 	for member := range members.All() {
 		// A server that has left counts too, because Nomad also gives that status to a dead server.
 		if member.Status != nomad.StatusAlive {
-			return absenceError(member, known, "its status is "+string(member.Status), r.removalCommand(ctx, member.Name, members))
+			return absenceError(member, known, "its status is "+string(member.Status), r.removalCommand(ctx, member, members))
 		}
 		isListed[member.Name] = true
 	}
@@ -232,6 +241,9 @@ func (r *rotation) checkMembers(ctx context.Context) error {
 	for _, member := range r.cluster.Report.Members {
 		if !isListed[member.Name] {
 			removal := "nomad server force-leave -prune " + member.Name + ", run on each server that still lists it"
+			if isRemovable(r.cluster, member) {
+				removal = "nomadops remove " + member.Name
+			}
 			return absenceError(member, known, "only some servers list it", removal)
 		}
 	}
@@ -245,6 +257,30 @@ func (r *rotation) checkLeaders() error {
 		if region.HasLeader == survey.No {
 			return fmt.Errorf("%w: the region %s has no leader, so some of its servers may miss the change; "+
 				"start or reconnect them, or wait for the election", errNotReady, region.Name)
+		}
+	}
+	return nil
+}
+
+// checkOverlooked returns errNotReady if there were signs, when the command started, of a server that
+// is in no list of members. A server does not list those that were down when it started.
+func (r *rotation) checkOverlooked() error {
+	if len(r.cluster.Problems) > 0 {
+		return fmt.Errorf("%w: an agent at -address may miss the change: %w; start or join it, or leave it out if it is no server "+
+			"of this cluster", errNotReady, r.cluster.Problems[0])
+	}
+	for _, region := range r.cluster.Regions {
+		expected := 0
+		for _, server := range region.Servers {
+			if !server.Guessed && server.Responds == survey.No {
+				return fmt.Errorf("%w: %s may miss the change, because it %s", errNotReady, server.Member.Name, whyUnreachable(server))
+			}
+			n, _ := strconv.Atoi(server.Member.Tags["expect"])
+			expected = max(expected, n)
+		}
+		if len(region.Servers) < expected && !r.allowFewer {
+			return fmt.Errorf("%w: the region %s lists %d of the %d servers that bootstrap_expect asks for, so the others would miss "+
+				"the change; start them, or use -allow-fewer if they are gone for good", errNotReady, region.Name, len(region.Servers), expected)
 		}
 	}
 	return nil
@@ -264,7 +300,11 @@ func absenceError(absent nomad.Member, members *nomad.Members, reason, removal s
 // removalCommand returns the command that removes a server from a list of members. It has to reach
 // the server that sent the list, so it does not name the address of the rotation's client, which may
 // belong to a load balancer.
-func (r *rotation) removalCommand(ctx context.Context, name string, members *nomad.Members) string {
+func (r *rotation) removalCommand(ctx context.Context, absent nomad.Member, members *nomad.Members) string {
+	name := absent.Name
+	if absent.Region() == members.ServerRegion && isRemovable(r.cluster, absent) {
+		return "nomadops remove " + name
+	}
 	lister := members.ServerName + "." + members.ServerRegion
 	for _, server := range allServers(r.cluster) {
 		if server.Member.Name == lister && server.NotChecked == nil {

@@ -49,8 +49,11 @@ func gossipKeys(t *testing.T, agent *nomadtest.Agent) []nomad.Secret {
 }
 
 func TestRotationStopsForAServerThatOnlyOthersList(t *testing.T) {
-	const wouldMiss = "would miss the change, because only some servers list it; if it is running, check .*; " +
-		`otherwise start it, or remove it with nomad server force-leave -prune NAME, run on each server that still lists it$`
+	const (
+		advice    = "would miss the change, because only some servers list it; if it is running, check .*; otherwise start it, or remove it with "
+		removable = advice + "nomadops remove NAME$"
+		wouldMiss = advice + "nomad server force-leave -prune NAME, run on each server that still lists it$"
+	)
 	for name, test := range map[string]struct {
 		change func(*nomadtest.Cluster)
 		absent string
@@ -59,12 +62,12 @@ func TestRotationStopsForAServerThatOnlyOthersList(t *testing.T) {
 		"it has failed": {
 			change: func(c *nomadtest.Cluster) { c.Agent("server-3").Stop() },
 			absent: "server-3.global",
-			want:   wouldMiss,
+			want:   removable,
 		},
 		"it has left": {
 			change: func(c *nomadtest.Cluster) { c.Agent("server-3").Leave() },
 			absent: "server-3.global",
-			want:   wouldMiss,
+			want:   removable,
 		},
 		"it is running": {
 			change: func(*nomadtest.Cluster) {},
@@ -279,5 +282,34 @@ func TestRotationStopsForALeavingServer(t *testing.T) {
 		matches(t, got.out, `^check +failed +not ready: server-2.global would miss the change, because its status is leaving`)
 		assert.NoFileExists(t, keyFile)
 		assert.Equal(t, before, gossipKeys(t, agent))
+	})
+}
+
+// After a power cut, two of three servers are back, and do not list the third.
+func TestRotationStopsForServersThatNobodyLists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Expect(3)), nomadtest.GossipKey(randomGossipKey()))
+		agent, all := cluster.Agent("server-1"), addresses(cluster)
+		stranger := cluster.AddServer("stranger", nomadtest.Unjoined(), nomadtest.Expect(3))
+		cluster.Agent("server-3").Stop()
+		require.NoError(t, agent.Client().Agent.ForceLeave(t.Context(), "server-3.global", nomad.RemoveFromMembers()))
+		before, keyFile := gossipKeys(t, agent), filepath.Join(t.TempDir(), "key")
+		rotate := func(args ...string) result {
+			return runAs(t, "nomadops", append([]string{"rotate-key", "-out", keyFile}, args...)...)
+		}
+		for args, want := range map[string]string{
+			"-address " + agent.URL():                                     "lists 2 of the 3 servers .* use -allow-fewer",
+			"-allow-fewer -address " + all:                                "an agent at -address may miss the change: .*refused",
+			"-allow-fewer -address " + agent.URL() + "," + stranger.URL(): "an agent at -address may miss the change: .*not in the same gossip pool",
+		} {
+			got := rotate(strings.Fields(args)...)
+			assert.Equal(t, 1, got.code, args)
+			matches(t, got.out, `^check +failed +not ready: .*`+want)
+		}
+		require.Equal(t, before, gossipKeys(t, agent))
+
+		got := rotate("-allow-fewer", "-address", agent.URL())
+		assert.Zero(t, got.code, got.out+got.log)
+		assert.NotEqual(t, before, gossipKeys(t, agent))
 	})
 }

@@ -24,7 +24,10 @@ func TestRotationNamesTheServer(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(4), nomadtest.GossipKey(randomGossipKey()))
 		agent := cluster.Agent("server-1")
 		agent.Inject(nomadtest.Status(500, "3/4 nodes reported success"), nomadtest.On("keyring/install"))
-		cluster.Agent("server-4").Inject(nomadtest.Reset()) // It has crashed, and the others have not noticed.
+		agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			cluster.Agent("server-4").Inject(nomadtest.Reset()) // It has crashed, and the others have not noticed.
+			next(w, r)
+		}, nomadtest.On("keyring/list"))
 		key := filepath.Join(t.TempDir(), "key")
 		got := runAs(t, "nomadops", "rotate-key", "-out", key, "-address", addresses(cluster))
 		assert.Equal(t, 1, got.code)

@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -22,7 +21,7 @@ type statusOptions struct {
 	wait   time.Duration
 	quiet  bool
 
-	// allChecked and minHealthyTime make the check of -wait stricter.
+	// allChecked and minHealthyTime say how strict the check of -wait is.
 	allChecked     bool
 	minHealthyTime time.Duration
 
@@ -54,11 +53,11 @@ func (opts *statusOptions) bindFlags(f *flagSet, common commonFlags) {
 	self := f.bool(&opts.self, "self", "check only the health of the agents at -address")
 	role := f.list(&opts.roles, "role", "with -self, check only this `role`: server or client")
 	wait := f.duration(&opts.wait, "wait", 0, 0,
-		"wait up to this `time` until it is safe to stop a server; 0 to check once")
-	allChecked := f.bool(&opts.allChecked, "all-checked",
-		"with -wait, keep waiting while a server is not checked at its own address")
-	minHealthy := f.duration(&opts.minHealthyTime, "min-healthy-time", 0, 0,
-		"with -wait, require the servers to stay healthy for this `time`")
+		"wait until it is safe to stop a server, and give the servers this `time` to\nbecome healthy; 0 if they must be healthy now")
+	allChecked := f.allChecked(&opts.allChecked,
+		"with -wait, every server must be checked at its own address;\n-all-checked=false relies on the leader's report instead")
+	minHealthy := f.duration(&opts.minHealthyTime, "min-healthy-time", survey.DefaultMinHealthyTime, 0,
+		"with -wait, the servers must stay healthy for this `time`")
 	quiet := f.bool(&opts.quiet, "quiet", "print only problems")
 
 	f.exclusive(common.json, quiet)
@@ -71,9 +70,6 @@ func (opts *statusOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.requires(allChecked, wait)
 	f.requires(minHealthy, wait)
 	f.afterParse(func() error {
-		if opts.minHealthyTime > 0 && opts.minHealthyTime >= opts.wait {
-			return errors.New("-wait must be longer than -min-healthy-time")
-		}
 		opts.hasWait = wait.IsSet()
 		opts.hasTimeout = common.timeout.IsSet()
 		switch {
@@ -110,6 +106,7 @@ func checkServers(ctx context.Context, opts statusOptions, conn *connection, out
 	if err != nil {
 		return err
 	}
+	addCutLinks(ctx, conn, cluster)
 	hasServers := false
 	hasProblems := len(cluster.Problems) > 0
 	for _, region := range cluster.Regions {

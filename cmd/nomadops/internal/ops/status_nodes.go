@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/urfave/cli/v3"
+
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -50,6 +52,10 @@ func checkNodes(ctx context.Context, opts statusOptions, conn *connection, out *
 	}
 	if allFailed(errs) {
 		return errNoResult
+	}
+	// Nomad forgets a dead node after a day, which must not turn the check green.
+	if !hasProblems && len(slices.Concat(nodes...)) == 0 {
+		return cli.Exit("there is no client node", exitProblems)
 	}
 	return failIf(hasProblems)
 }

@@ -74,9 +74,18 @@ func TestHealthOfSeveralAgents(t *testing.T) {
 	})
 }
 
+// Nomad forgets a dead node after a day.
+func TestNoNodeAtAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := run(t, nomadtest.New(t, nomadtest.Servers(1)).Agent("server-1"), "status", "-nodes")
+		assert.Equal(t, 1, got.code)
+		assert.Equal(t, "nomadops: there is no client node\n", got.log)
+	})
+}
+
 func TestUnusedFlags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		agent := nomadtest.New(t).Agent("server-1")
+		agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1)).Agent("server-1")
 		for args, want := range map[string]string{
 			"status -role server":         "-role has no effect without -self",
 			"status -self -status alive":  "-status has no effect with -self",

@@ -141,13 +141,16 @@ func printSummary(out *printer, region *survey.Region, nodeRemark string) {
 }
 
 // headline returns the first line about a region, which names its leader and says how many of its
-// servers are alive.
+// servers are alive, and whether that rests on gossip or on the leader's report.
 func headline(region *survey.Region) string {
-	alive := 0
+	alive, unchecked := 0, 0
 	onlyGossip := region.FailureTolerance == nil
 	for _, server := range region.Servers {
 		if server.Member.Status == nomad.StatusAlive {
 			alive++
+		}
+		if server.Healthy && server.Problem == "" && server.NotChecked != nil {
+			unchecked++
 		}
 		if server.Responds == survey.No {
 			onlyGossip = false
@@ -156,6 +159,8 @@ func headline(region *survey.Region) string {
 	line := fmt.Sprintf("%s; %d of %s alive", region, alive, plural(len(region.Servers), "server"))
 	if onlyGossip {
 		line += " according to gossip, which can lag by 40 s"
+	} else if unchecked > 0 {
+		line += fmt.Sprintf(", %d of them only according to the leader", unchecked)
 	}
 	return line
 }

@@ -29,7 +29,7 @@ func TestStatus(t *testing.T) {
 
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	cluster.Agent("server-3").Stop()
-	matches(t, run(t, cluster.Agent("server-2"), "status").out, `^global: server-1 leads, 0 more can fail safely; 2 of 3 servers alive$`)
+	matches(t, run(t, cluster.Agent("server-2"), "status").out, `^global: server-1 leads, 0 more can fail safely; 2 of 3 servers alive, 1 of them only according to the leader$`)
 	cluster.Agent("server-2").Inject(nomadtest.Status(401, "Authorization Required"))
 	matches(t, run(t, cluster.Agent("server-2"), "status").log, `check the user and password in NOMAD_HTTP_AUTH=user:password`)
 }
@@ -52,7 +52,7 @@ func TestNamedAgents(t *testing.T) {
 		assert.Equal(t, 1, got.code)
 		matches(t, got.out, `^global: server-1 leads, 2 more can fail safely; 5 of 5 servers alive\n  server-5.global cannot be checked: no response\neu: `)
 		cluster.Agent("server-4").Inject(nomadtest.Status(403, "Permission denied"))
-		got = runAs(t, "nomadops", "status", "-address", addresses(cluster), "-wait", "5s")
+		got = runAs(t, "nomadops", "status", "-address", addresses(cluster), "-wait", "5s", "-region", "global")
 		assert.Equal(t, result{1, "", "nomadops: not yet: server-4.global cannot be checked: it is not accepting requests yet, which is normal just after a start; server-5.global cannot be checked: no response\n" +
 			"nomadops: timed out; do not stop another server\n"}, got)
 
@@ -101,7 +101,7 @@ func TestStatusFlagLimitsOnlyTheTable(t *testing.T) {
 		cluster.Agent("server-3").Stop()
 		got := run(t, agent, "status", "-status", "alive")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `; 2 of 3 servers alive\n  server-3.global failed$`, `^server-2.global `)
+		matches(t, got.out, `; 2 of 3 servers alive, 1 of them only according to the leader\n  server-3.global failed$`, `^server-2.global `)
 		assert.NotContains(t, got.out, "\nserver-3.global ")
 		assert.Equal(t, run(t, agent, "status", "-quiet"), run(t, agent, "status", "-quiet", "-status", "alive"))
 
@@ -210,7 +210,7 @@ func TestNoneToSpare(t *testing.T) {
 		agent.SetTag("expect", "3")
 		got := run(t, agent, "status")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `\Aglobal: server-1 leads, 0 more can fail safely; 2 of 2 servers alive\n  it has 2 of the 3 servers that bootstrap_expect asks for$`)
+		matches(t, got.out, `\Aglobal: server-1 leads, 0 more can fail safely; 2 of 2 servers alive, 1 of them only according to the leader\n  it has 2 of the 3 servers that bootstrap_expect asks for$`)
 	})
 }
 
@@ -231,10 +231,10 @@ func TestIsolatedServer(t *testing.T) {
 		matches(t, got.log, `^nomadops: not yet: server-3.global is isolated: [^;]*; region global has no server to spare$`)
 		matches(t, runAs(t, "nomadops", "diff", "-address", addresses(cluster)).out, `\Aserver-3.global: isolated from the other servers; check its gossip key and port 4648\n3 of 3`)
 
-		got = run(t, cluster.Agent("server-1"), "status", "-wait", "0") // The others cannot be found at their IP address.
+		got = run(t, cluster.Agent("server-1"), "status", "-wait", "0", "-all-checked=false") // The others cannot be found at their IP address.
 		assert.Zero(t, got.code)
 		const unchecked = `not checked: server-2.global, server-3.global: another agent responds at its address$`
-		matches(t, got.out, `\Aglobal: server-1 leads, 1 more can fail safely; 3 of 3 servers alive\n  `+unchecked)
+		matches(t, got.out, `\Aglobal: server-1 leads, 1 more can fail safely; 3 of 3 servers alive, 2 of them only according to the leader\n  `+unchecked)
 		matches(t, run(t, cluster.Agent("server-1"), "status", "-json").log, `^nomadops: global: `+unchecked)
 	})
 }
@@ -244,7 +244,7 @@ func TestIsolatedServer(t *testing.T) {
 func TestNotCheckedNamesEveryServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(9))
-		for _, args := range [][]string{{"status"}, {"status", "-wait", "0"}} {
+		for _, args := range [][]string{{"status"}, {"status", "-wait", "0", "-all-checked=false"}} {
 			got := run(t, cluster.Agent("server-1"), append(args, "-port", "1")...)
 			assert.Zero(t, got.code, got.log)
 			matches(t, got.out,

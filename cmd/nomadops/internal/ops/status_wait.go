@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"math"
 	"time"
 
@@ -14,8 +15,13 @@ import (
 // region takes up to 4 s, so a shorter wait could otherwise never succeed.
 const minFirstCheck = 5 * time.Second
 
+// maxLastChecks is how many times -timeout a healthy period may last beyond its length. The check that
+// ends the period begins just before, and has several steps.
+const maxLastChecks = 6
+
 // waitUntilSafeToStop implements status -wait. It ends when a server may be stopped, when the time is
-// over, or as soon as it is clear that waiting cannot help.
+// over, or as soon as it is clear that waiting cannot help. The time limits how long the servers may
+// take to become healthy, so a healthy period that has begun may finish.
 func waitUntilSafeToStop(ctx context.Context, opts statusOptions, conn *connection, out *printer) error {
 	deadline := time.Now().Add(opts.wait)
 	firstCheck := max(opts.wait, minFirstCheck)
@@ -30,17 +36,21 @@ func waitUntilSafeToStop(ctx context.Context, opts statusOptions, conn *connecti
 	printed := ""
 	onWait := func(reason error) {
 		// A check has finished, so from here on the time of -wait applies, however short it is.
-		timer.Reset(time.Until(deadline))
+		left := time.Until(deadline)
+		if errors.As(reason, new(interface{ IsHealthyPeriod() })) {
+			left = max(left, opts.minHealthyTime+maxLastChecks*opts.timeout)
+		}
+		timer.Reset(left)
+		if left <= 0 {
+			cancel(context.DeadlineExceeded) // The timer could fire too late to prevent another check.
+		}
 		// Two reasons that differ only in a detail such as a local port get the same explanation.
 		if text := explainWait(reason); text != printed {
 			out.note("not yet: %s", text)
 			printed = text
 		}
 	}
-	options := conn.lookOptions(survey.WithOnWait(onWait), survey.WithMinHealthyTime(opts.minHealthyTime))
-	if opts.allChecked {
-		options = append(options, survey.WithAllServersChecked())
-	}
+	options := conn.lookOptions(survey.WithOnWait(onWait), survey.WithMinHealthyTime(opts.minHealthyTime), checkingAll(opts.allChecked))
 	cluster, err := survey.LookUntilSafeToStop(waitCtx, conn.clients, options...)
 	switch {
 	case ctx.Err() != nil:

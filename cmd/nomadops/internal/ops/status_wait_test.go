@@ -14,8 +14,8 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// TestWait has a server that came back without its data: Raft knows its former ID for a while. A region with one server is not waited
-// for, even if it does not know the token.
+// TestWait has a server that came back without its data: Raft knows its former ID for a while. The region with one server does
+// not know the token.
 func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
@@ -35,12 +35,12 @@ func TestWait(t *testing.T) {
 		}, nomadtest.On("/v1/operator/autopilot/health", "/v1/acl/token/self"))
 		got := run(t, agent, "status")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive\n  server-3.global has a new ID, but Raft still lists its old one$`,
+		matches(t, got.out, `^global: server-1 leads, 0 more can fail safely; 3 of 3 servers alive, 1 of them only according to the leader\n  server-3.global has a new ID, but Raft still lists its old one$`,
 			`^eu: server-4 leads, it is unknown how many more can fail safely; 1 of 1 server alive according to gossip, which can lag by 40 s\n  it does not know the ACL token: Permission denied$`)
-		got = run(t, agent, "status", "-wait", "30s")
+		got = run(t, agent, "status", "-wait", "30s", "-region", "global")
 		assert.Equal(t, result{1, "", "nomadops: not yet: server-3.global has a new ID, but Raft still lists its old one; region global has no server to spare\n" +
 			"nomadops: timed out; do not stop another server\n"}, got)
-		got = run(t, agent, "status", "-wait", "5m")
+		got = run(t, agent, "status", "-wait", "5m", "-region", "global", "-all-checked=false")
 		assert.Zero(t, got.code, got.log)
 		assert.GreaterOrEqual(t, time.Since(started), 74*time.Second)
 		got = run(t, agent, "status", "-wait", "1m", "-region", "eu")
@@ -55,7 +55,7 @@ func TestWaitWithoutLeader(t *testing.T) {
 		cluster.Agent("server-4").Stop()
 		got := run(t, cluster.Agent("server-1"), "status", "-wait", "30s")
 		assert.Equal(t, 1, got.code)
-		matches(t, got.log, `^nomadops: not yet: region eu: no leader responded .*; server-4.eu failed$`)
+		matches(t, got.log, `^nomadops: not yet: region eu: no leader responded .*; server-4.eu failed; region eu has only one server, .*; to ask about one region only, use -region$`)
 	})
 }
 
@@ -88,12 +88,12 @@ func TestWaitEndsWithoutAResult(t *testing.T) {
 			assert.Equal(t, test.took, time.Since(started), "exact in simulated time")
 		}
 		agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.For(1500*time.Millisecond))
-		assert.Zero(t, run(t, agent, "status", "-wait", "0", "-token", nomadtest.ManagementToken).code, "it has just started")
+		assert.Zero(t, run(t, agent, "status", "-wait", "0", "-all-checked=false", "-token", nomadtest.ManagementToken).code, "it has just started")
 
 		agent.Stop()
 		assert.Equal(t, 2, run(t, agent, "status", "-wait", "10s").code)
 		time.AfterFunc(time.Minute, agent.Start)
-		assert.Zero(t, run(t, agent, "status", "-wait", "5m", "-token", nomadtest.ManagementToken).code, "the agent is the one that restarts")
+		assert.Zero(t, run(t, agent, "status", "-wait", "5m", "-all-checked=false", "-token", nomadtest.ManagementToken).code, "the agent is the one that restarts")
 	})
 }
 
@@ -115,7 +115,7 @@ func TestWaitForTheAgent(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
 				agent.Inject(fault, nomadtest.For(time.Minute))
-				got := run(t, agent, "status", "-wait", "5m")
+				got := run(t, agent, "status", "-wait", "5m", "-all-checked=false")
 				assert.Zero(t, got.code, got.log)
 			})
 		})
@@ -183,42 +183,50 @@ func TestWaitForAllServersToBeChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		agent := cluster.Agent("server-1")
-		assert.Zero(t, run(t, agent, "status", "-wait", "1m").code)
-		got := run(t, agent, "status", "-wait", "1m", "-all-checked")
-		assert.Equal(t, 1, got.code)
-		matches(t, got.log, `^nomadops: not yet: server-2.global was not checked at .*; server-3.global .* with -port; .* leave out -all-checked$`)
+		assert.Zero(t, run(t, agent, "status", "-wait", "1m", "-all-checked=false").code)
+		got := run(t, agent, "status", "-wait", "1m")
+		assert.Equal(t, 2, got.code, "another agent has the guessed address, so waiting cannot help")
+		matches(t, got.log, `^nomadops: server-2.global, server-3.global were not checked at .* use -port; .* use -all-checked=false$`)
 		assert.NotContains(t, got.log, "survey.")
-		got = runAs(t, "nomadops", "status", "-wait", "1m", "-all-checked", "-address", addresses(cluster))
+		got = runAs(t, "nomadops", "status", "-wait", "1m", "-address", addresses(cluster))
 		assert.Zero(t, got.code, got.log)
 	})
 }
 
 func TestWaitWithMinHealthyTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		agent := nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1")
-		started := time.Now()
-		got := run(t, agent, "status", "-wait", "1m", "-min-healthy-time", "30s")
-		assert.Zero(t, got.code, got.log)
-		assert.GreaterOrEqual(t, time.Since(started), 30*time.Second)
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.RealDelays())
+		agent := cluster.Agent("server-1")
+		for args, seconds := range map[string]float64{
+			"-wait 0": 30, "-wait 10s": 30, "-wait 5m": 30, "-wait 5m -min-healthy-time 0": 0, "-wait 10s -min-healthy-time 2m": 120,
+		} {
+			started := time.Now()
+			got := runAs(t, "nomadops", append([]string{"status", "-address", addresses(cluster)}, strings.Fields(args)...)...)
+			assert.Zero(t, got.code, got.log)
+			assert.InDelta(t, seconds+5, time.Since(started).Seconds(), 5, args)
+		}
 
 		for args, want := range map[string]string{
-			"status -all-checked":                    "-all-checked requires -wait",
-			"status -min-healthy-time 30s":           "-min-healthy-time requires -wait",
-			"status -min-healthy-time 30s -wait 30s": "-wait must be longer than -min-healthy-time",
+			"status -all-checked":          "-all-checked requires -wait",
+			"status -min-healthy-time 30s": "-min-healthy-time requires -wait",
 		} {
 			assert.Equal(t, result{2, "", "nomadops: " + want + "\n"}, run(t, agent, strings.Fields(args)...))
 		}
 	})
 }
 
-// The wait times out while all servers are healthy, but one of them has crashed shortly before.
-func TestWaitEndsBetweenTwoCrashes(t *testing.T) {
+// A server crashes every 20 s. The period that has begun when -wait runs out ends with the next crash.
+func TestWaitForAServerThatKeepsCrashing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		time.AfterFunc(20*time.Second, cluster.Agent("server-3").Stop)
-		time.AfterFunc(21*time.Second, cluster.Agent("server-3").Start)
-		got := runAs(t, "nomadops", "status", "-wait", "40s", "-min-healthy-time", "30s", "-address", addresses(cluster))
+		for _, crash := range []time.Duration{20 * time.Second, 40 * time.Second} {
+			time.AfterFunc(crash, cluster.Agent("server-3").Stop)
+			time.AfterFunc(crash+time.Second, cluster.Agent("server-3").Start)
+		}
+		started := time.Now()
+		got := runAs(t, "nomadops", "status", "-wait", "30s", "-address", addresses(cluster))
 		assert.Equal(t, 1, got.code)
-		matches(t, got.log, `must stay so for 30s; the last failure was: .*server-3.*\nnomadops: timed out; do not stop another server\n\z`)
+		assert.InDelta(t, 41, time.Since(started).Seconds(), 2)
+		matches(t, got.log, `not yet: server-3.global .*\nnomadops: timed out; do not stop another server\n\z`)
 	})
 }

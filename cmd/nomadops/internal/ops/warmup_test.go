@@ -19,7 +19,7 @@ import (
 // newStartingServer returns a server that refuses every request for most of the time that a server can
 // take to learn the tokens.
 func newStartingServer(t *testing.T) *nomadtest.Agent {
-	agent := nomadtest.New(t, nomadtest.ACLs(), nomadtest.GossipKey(randomGossipKey())).Agent("server-1")
+	agent := nomadtest.New(t, nomadtest.Both(1, nomadtest.Names("server-1")), nomadtest.ACLs(), nomadtest.GossipKey(randomGossipKey())).Agent("server-1")
 	agent.Inject(nomadtest.Status(403, "Permission denied"), nomadtest.For(acltoken.WarmUp-time.Second))
 	return agent
 }
