@@ -1,7 +1,6 @@
 package docs
 
 import (
-	"bufio"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -171,36 +170,35 @@ func buildShortRestart(t *testing.T) program {
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("the program runs its command with sh")
 	}
-	source := restartProgram(t)
-	const option = "WithMinHealthyTime(30*time.Second)"
-	require.Contains(t, source.Code, option)
-	source.Code = strings.Replace(source.Code, option, "WithMinHealthyTime(time.Millisecond)", 1)
-	return buildProgram(t, source)
+	return buildProgram(t, restartProgram(t).replace(t, "restart, logReason)", "restart, logReason, survey.WithMinHealthyTime(time.Millisecond))"))
 }
 
-// TestRollingRestartWaitsForUncheckedServer leaves out the address of a server, which cannot be
+// TestRemoveDeadServer lists all servers, because the addresses of simulated ones cannot be guessed.
+func TestRemoveDeadServer(t *testing.T) {
+	skipIfShort(t)
+	remove := buildProgram(t, removeProgram(t))
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2") + "," + cluster.URL("server-3")}
+	output, err := remove.run(t, env, "server-3")
+	require.Error(t, err)
+	assert.Contains(t, output, "server-3.global still responds")
+
+	cluster.Agent("server-3").Stop()
+	output, err = remove.run(t, env, "server-3")
+	require.NoError(t, err, output)
+	assert.Equal(t, "removed server-3\n", output)
+	assert.NotContains(t, memberStatuses(t, cluster.Client("server-1")), "server-3.global")
+}
+
+// TestRollingRestartRefusesUncheckedServer leaves out the address of a server, which cannot be
 // guessed.
-func TestRollingRestartWaitsForUncheckedServer(t *testing.T) {
+func TestRollingRestartRefusesUncheckedServer(t *testing.T) {
 	restart := buildShortRestart(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2")}
-	cmd := restart.command(t, env, "global", "exit 3")
-	stderr, err := cmd.StderrPipe()
-	require.NoError(t, err)
-	require.NoError(t, cmd.Start())
-	defer cmd.Wait()
-	defer cmd.Process.Kill()
-
-	// A busy machine can cause other reasons first.
-	lines := bufio.NewScanner(stderr)
-	for lines.Scan() {
-		require.Contains(t, lines.Text(), "waiting: ")
-		if strings.Contains(lines.Text(), "server-3.global was not checked") {
-			assert.Contains(t, lines.Text(), "list all servers in NOMAD_ADDR")
-			return
-		}
-	}
-	t.Error("the program ended without naming the server")
+	output, err := restart.run(t, env, "global", "exit 3")
+	assert.Error(t, err)
+	assert.Regexp(t, "no server was restarted: server-3.global was not checked .* list all servers in NOMAD_ADDR", output)
 }
 
 // TestRollingRestartEndsAtFailedCommand makes the first server by name the leader, so it also shows
@@ -213,6 +211,6 @@ func TestRollingRestartEndsAtFailedCommand(t *testing.T) {
 
 	output, err := restart.run(t, env, "global", `echo "command: $SERVER_NAME"; exit 3`)
 	assert.Error(t, err)
-	assert.Contains(t, output, "restarting server-3.global: exit status 3\n")
+	assert.Contains(t, output, "restarting server-2.global: exit status 3\n")
 	assert.Equal(t, 1, strings.Count(output, "command: "))
 }

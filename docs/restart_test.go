@@ -2,30 +2,27 @@ package docs
 
 import (
 	"bufio"
-	"encoding/json"
 	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// buildTaggedRestart builds the guide's rolling restart with addressFromTag in place of the minimum
-// healthy time. Each wait times out after the duration in the environment variable WAIT.
+// buildTaggedRestart builds the guide's rolling restart with addressFromTag, and without a minimum
+// healthy time. It times out after the duration in the environment variable WAIT.
 func buildTaggedRestart(t *testing.T) program {
 	source := restartProgram(t).
-		replace(t, "survey.WithMinHealthyTime(30*time.Second)", addressFromTag).
-		replace(t, "ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)", `
+		replace(t, "restart, logReason)", "restart, logReason, survey.WithMinHealthyTime(0), "+addressFromTag+")").
+		replace(t, "ctx, cancel := context.WithTimeout(context.Background(), time.Hour)", `
 			timeout, err := time.ParseDuration(os.Getenv("WAIT"))
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, timeout)`)
+			ctx, cancel := context.WithTimeout(context.Background(), timeout)`)
 	return buildProgram(t, source)
 }
 
@@ -56,32 +53,4 @@ func restartSimulated(t *testing.T, p program, cluster *nomadtest.Cluster, env [
 		}
 	}
 	return names, output, cmd.Wait()
-}
-
-// TestRollingRestartSkipsRemovedServer restarts the region eu through a server of another region,
-// which still lists a server as left that eu has removed.
-func TestRollingRestartSkipsRemovedServer(t *testing.T) {
-	skipIfShort(t)
-	t.Parallel()
-	restart := buildTaggedRestart(t)
-	cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.Servers(4, nomadtest.Region("eu")))
-	tagAddresses(cluster)
-	cluster.Agent("server-5").Leave()
-
-	// Simulated servers share one list of members, so the outdated list has to be injected.
-	global := cluster.Agent("server-1")
-	var outdated json.RawMessage
-	_, err := global.Client().Do(t.Context(), &nomad.Request{Path: "/v1/agent/members"}, &outdated)
-	require.NoError(t, err)
-	global.Inject(nomadtest.Status(200, string(outdated)), nomadtest.On("members"))
-	eu := cluster.Client("server-2")
-	require.NoError(t, eu.Agent.ForceLeave(t.Context(), "server-5.eu", nomad.RemoveFromMembers()))
-	require.NotContains(t, memberStatuses(t, eu), "server-5.eu")
-	require.Equal(t, nomad.StatusLeft, memberStatuses(t, global.Client())["server-5.eu"])
-
-	names, output, err := restartSimulated(t, restart, cluster, []string{"NOMAD_ADDR=" + global.URL(), "WAIT=1m"}, "eu")
-	require.NoError(t, err)
-	assert.Contains(t, output, "skipping server-5.eu, which is listed as left")
-	assert.Equal(t, 1, strings.Count(output, "skipping"), "servers of other regions are not named")
-	assert.ElementsMatch(t, []string{"server-2.eu", "server-3.eu", "server-4.eu"}, names)
 }

@@ -56,7 +56,9 @@ func TestProgramsInEachSetup(t *testing.T) {
 	t.Parallel()
 	agent := buildExample(t, "agent")
 	reaper := buildExample(t, "reaper")
-	remove := buildProgram(t, removeProgram(t).replace(t, "survey.Run(ctx, client)", "survey.Run(ctx, client, "+addressFromTag+")"))
+	remove := buildProgram(t, removeProgram(t).
+		replace(t, "maintain.Remove(ctx, client, name)", "maintain.Remove(ctx, client, name, "+addressFromTag+")").
+		replace(t, `nomad/maintain"`, `nomad/maintain"; "github.com/nomad-go/nomad/survey"`))
 	restart := buildTaggedRestart(t)
 
 	// An attempt runs a program in a setup. It returns what the program did to the cluster, and the
