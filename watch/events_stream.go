@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 const (
@@ -37,6 +38,9 @@ const (
 
 	// probeTimeout limits the requests that are sent only to find out why a stream has failed.
 	probeTimeout = time.Second
+
+	// leaderInterval is how often the server of an open stream is asked for its leader.
+	leaderInterval = 15 * time.Second
 )
 
 // An eventSource opens event streams for one set of EventOptions.
@@ -236,4 +240,26 @@ func (s *eventSource) probe(ctx context.Context, req *nomad.Request) error {
 	defer cancel()
 	_, err := s.client.Do(ctx, req, nil)
 	return err
+}
+
+// awaitNoLeader returns the error of checkLeader once there is one, or when the context ends. A server
+// that is cut off from the others keeps a stream open with heartbeats, so nothing else shows that.
+func (s *eventSource) awaitNoLeader(ctx context.Context) error {
+	for pause(ctx, leaderInterval); ctx.Err() == nil; pause(ctx, leaderInterval) {
+		if err := s.checkLeader(ctx); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// checkLeader returns an error only if the agent says that there is no leader. It waits up to 5 s for
+// one, which outlasts most elections. Any other failure says nothing about the stream.
+func (s *eventSource) checkLeader(ctx context.Context) error {
+	req := &nomad.Request{Path: "/v1/status/leader", Header: http.Header{agentconn.ProbeHeader: {"true"}}}
+	_, err := pollWithTimeout(ctx, func(ctx context.Context) (*nomad.Response, error) { return s.client.Do(ctx, req, nil) })
+	if !errors.Is(err, nomad.ErrNoLeader) {
+		return nil
+	}
+	return fmt.Errorf("the event stream gets no changes: %w", err)
 }
