@@ -27,6 +27,8 @@ type inquiry struct {
 	server *targetServer
 	listed []*side
 
+	addresses []string // addresses are those at which the server may listen for HTTP.
+
 	// members is the pool that the server is to join. It is nil if it could not be listed.
 	members *nomad.Members
 }
@@ -34,39 +36,82 @@ type inquiry struct {
 // askTargets returns the sides of the targets' servers that are neither members nor listed by the
 // Client. It sets unasked in each server that is neither and has not responded.
 func (j *joiner) askTargets(ctx context.Context, targets []*target, listed []*side, members *nomad.Members) []*side {
-	var results []*[]*side
-	var asking sync.WaitGroup
-	defer asking.Wait() // The function of survey.WithAddress may panic.
+	var inquiries []inquiry
 	for _, t := range targets {
 		for _, server := range t.servers {
-			in := inquiry{j, t, server, listed, members}
-			if in.isKnown(ctx) {
-				continue
+			if in := (inquiry{joiner: j, target: t, server: server, listed: listed, members: members}); !in.isKnown(ctx) {
+				in.addresses = in.httpAddresses()
+				inquiries = append(inquiries, in)
 			}
-			addresses := in.httpAddresses() // This must run in the caller's goroutine.
-			sides := new([]*side)
-			results = append(results, sides)
-			asking.Go(func() { *sides, server.unasked = in.ask(ctx, addresses) })
+		}
+	}
+	if len(inquiries) == 0 {
+		return nil
+	}
+	memberAddresses := j.memberAddresses(members)
+	var mu sync.Mutex
+	var all []*side
+	add := func(sides ...*side) {
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, sides...)
+	}
+	var asking sync.WaitGroup
+	for _, in := range inquiries {
+		asking.Go(func() {
+			sides, err := in.ask(ctx, in.ownAddresses(inquiries, memberAddresses))
+			in.server.unasked = err
+			add(sides...)
+		})
+	}
+	// A server that has joined a region without a quorum gets no peers, but would be a bridge to its data.
+	if !slices.ContainsFunc(listed, (*side).mayHaveData) {
+		for _, address := range memberAddresses {
+			asking.Go(func() { add(j.askAt(ctx, address, "", func(*side) bool { return false })) })
 		}
 	}
 	asking.Wait()
-	var all []*side
-	for _, sides := range results {
-		all = append(all, *sides...)
-	}
+	slices.SortFunc(all, func(a, b *side) int { return strings.Compare(a.address, b.address) })
 	return all
+}
+
+// memberAddresses returns the HTTP addresses at which the alive members may listen. members can be nil.
+func (j *joiner) memberAddresses(members *nomad.Members) []string {
+	var addresses []string
+	for member := range cmp.Or(members, new(nomad.Members)).All() {
+		if member.Status == nomad.StatusAlive {
+			addresses = append(addresses, j.settings.Addresses(j.client, member)...)
+		}
+	}
+	slices.Sort(addresses)
+	return slices.Compact(addresses)
+}
+
+// ownAddresses returns the server's HTTP addresses without those that stand for another server too, as
+// on a machine with several servers. A guess for a member is no evidence, so it is left to isFromAnotherAgent.
+func (in inquiry) ownAddresses(all []inquiry, memberAddresses []string) []string {
+	return slices.DeleteFunc(slices.Clone(in.addresses), func(address string) bool {
+		isShared := func(other inquiry) bool {
+			return other.gossipAddress() != in.gossipAddress() && slices.Contains(other.addresses, address)
+		}
+		return slices.ContainsFunc(all, isShared) || !in.settings.AreGuessed && slices.Contains(memberAddresses, address)
+	})
+}
+
+func (in inquiry) gossipAddress() netip.AddrPort {
+	const defaultPort = 4648
+	return netip.AddrPortFrom(in.server.ips[0], cmp.Or(in.target.port, defaultPort))
 }
 
 // isKnown reports whether the server is an alive member, or one of the Client's agents. It
 // marks the side of such an agent as a target.
 func (in inquiry) isKnown(ctx context.Context) bool {
-	isServer := func(m nomad.Member) bool { return m.Status == nomad.StatusAlive && in.target.isAt(in.server, m) }
-	if in.members != nil && slices.ContainsFunc(in.members.Members, isServer) {
+	if in.target.isMember(in.server, in.members) {
 		return true
 	}
 	i := slices.IndexFunc(in.listed, func(s *side) bool {
 		if self, ok := s.self(); ok {
-			return isServer(self)
+			return self.Status == nomad.StatusAlive && in.target.isAt(in.server, self)
 		}
 		return s.err == nil && in.isAloneAt(ctx, s)
 	})
@@ -113,12 +158,15 @@ func (in inquiry) httpAddresses() []string {
 // none. It does not stop at the first, which could be a load balancer on the server's machine.
 func (in inquiry) ask(ctx context.Context, addresses []string) ([]*side, error) {
 	if len(addresses) == 0 {
-		return nil, errors.New("its HTTP address is unknown")
+		return nil, errors.New("it has no known HTTP address of its own")
 	}
 	sides := make([]*side, len(addresses))
 	var asking sync.WaitGroup
 	for i, address := range addresses {
-		asking.Go(func() { sides[i] = in.askAt(ctx, address, "") })
+		asking.Go(func() {
+			sides[i] = in.askAt(ctx, address, "", func(s *side) bool { return in.settings.AreGuessed && in.isFromAnotherAgent(ctx, s) })
+			sides[i].isTarget = true
+		})
 	}
 	asking.Wait()
 	first := sides[0]
@@ -128,32 +176,32 @@ func (in inquiry) ask(ctx context.Context, addresses []string) ([]*side, error) 
 	return sides, nil
 }
 
-// askAt asks the server at one address without credentials. region selects the name to expect in one
-// of Nomad's own certificates, and is empty for the name that the Client expects.
-func (in inquiry) askAt(ctx context.Context, address, region string) *side {
+// askAt asks a server at one address without credentials. region selects the name to expect in one of
+// Nomad's own certificates, and is empty for the name that the Client expects. isWrong reports whether
+// the response is from another agent, and may send it more requests.
+func (j *joiner) askAt(ctx context.Context, address, region string, isWrong func(*side) bool) *side {
 	// The copy only completes the address, which gets the Client's scheme if it has none.
-	direct, err := survey.Direct(in.client, address, nomad.RoleServer, region)
+	direct, err := survey.Direct(j.client, address, nomad.RoleServer, region)
 	if err != nil {
 		return &side{address: "its HTTP address", err: err}
 	}
 	address = direct.Address()
-	verifier, err := reach.NewVerifier(in.client, nomad.RoleServer, region, nomad.WithAddress(address), nomad.WithRetries(0))
+	verifier, err := reach.NewVerifier(j.client, nomad.RoleServer, region, nomad.WithAddress(address), nomad.WithRetries(0))
 	if err != nil {
 		return &side{address: address, err: err}
 	}
 	defer verifier.Close()
-	s := in.askSide(ctx, verifier)
-	s.isTarget = true
+	s := j.askSide(ctx, verifier)
 	if name := reach.ServerNameOffered(s.err); name != "" && region == "" {
 		// The server is in another region, as it is when two regions are federated.
 		if other := strings.TrimSuffix(strings.TrimPrefix(name, "server."), ".nomad"); other != "" {
-			return in.askAt(ctx, address, other)
+			return j.askAt(ctx, address, other, isWrong)
 		}
 	}
 	if response, ok := errors.AsType[*nomad.APIError](s.err); ok && response.StatusCode < 500 {
 		s.err = fmt.Errorf("the response is not from a Nomad agent (status %d)", response.StatusCode)
 	}
-	if s.err == nil && in.settings.AreGuessed && in.isFromAnotherAgent(ctx, s) {
+	if s.err == nil && isWrong(s) {
 		s.err = errors.New("another agent responds there")
 	}
 	return s

@@ -101,16 +101,20 @@ func newJoiner(ctx context.Context, client *nomad.Client, addresses []string, op
 // attempt checks the sides, makes the joins that are safe, and returns what is still missing. The
 // error is not nil if another attempt would not help.
 func (j *joiner) attempt(ctx context.Context) (problems, error) {
-	listed := j.askAgents(ctx)
-	first := slices.IndexFunc(listed, func(s *side) bool { return s.err == nil })
-	if first < 0 {
-		return nil, listed[0].err
-	}
 	var targets []*target
 	for _, address := range j.addresses {
 		targets = append(targets, newTarget(ctx, address))
 	}
-	sides := slices.Concat(listed, j.askTargets(ctx, targets, listed, listed[first].members))
+	listed := j.askAgents(ctx, false)
+	first, err := firstResponding(listed)
+	if err == nil && (first.members == nil || slices.ContainsFunc(targets, func(t *target) bool { return !t.isAmong(first.members) })) {
+		listed = j.askAgents(ctx, true)
+		first, err = firstResponding(listed)
+	}
+	if err != nil {
+		return nil, err
+	}
+	sides := slices.Concat(listed, j.askTargets(ctx, targets, listed, first.members))
 	if err := findConflict(sides); err != nil {
 		return nil, err
 	}
@@ -138,6 +142,13 @@ func (j *joiner) attempt(ctx context.Context) (problems, error) {
 	}
 	unconfirmed, err := j.confirm(ctx, maker.agents[0], contacted)
 	return append(found, unconfirmed...), err
+}
+
+func firstResponding(sides []*side) (*side, error) {
+	if i := slices.IndexFunc(sides, func(s *side) bool { return s.err == nil }); i >= 0 {
+		return sides[i], nil
+	}
+	return nil, sides[0].err
 }
 
 // responding returns the clients of the sides that have responded.
@@ -215,7 +226,11 @@ func joinFailure(response *nomad.APIError, address string) error {
 // not in the pool of the agent which has made the joins. A successful join does not prove membership,
 // because the pool rejects a server whose name is taken, and a server can join itself.
 func (j *joiner) confirm(ctx context.Context, agent *nomad.Client, contacted []*target) (problems, error) {
-	pool := j.askAgent(ctx, agent)
+	var others []*side
+	if len(j.agents) > 1 {
+		others = j.askAgents(ctx, false)
+	}
+	pool := j.askAgent(ctx, agent, slices.ContainsFunc(others, func(s *side) bool { return s.err == nil && s.members == nil }))
 	if pool.members == nil && !isRefusedByNomad(pool.membersErr) {
 		var addresses []string
 		for _, t := range contacted {
@@ -238,10 +253,7 @@ func (j *joiner) confirm(ctx context.Context, agent *nomad.Client, contacted []*
 		}
 		j.progress.Note("joined " + t.address)
 	}
-	if len(j.agents) == 1 {
-		return found, nil
-	}
-	for _, listed := range j.askAgents(ctx) {
+	for _, listed := range others {
 		if err := listed.checkInPool(ctx, pool); err != nil {
 			found = append(found, fmt.Errorf("%s: %w", listed.address, err))
 		}

@@ -3,7 +3,9 @@ package maintain_test
 import (
 	"context"
 	"net/http"
+	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -207,5 +209,51 @@ func TestJoinWaitsForPeers(t *testing.T) {
 			assert.ErrorContains(t, err, alone.URL()+" has not listed the Raft peers of the region global")
 		}
 		assert.Empty(t, receivers(cluster, "/v1/agent/join"))
+	})
+}
+
+// On a machine with several servers, one address must not answer for another server.
+func TestJoinWithOneAddressForTwoServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		old := cluster.Agent("server-1")
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		alone := cluster.AddServer("alone", nomadtest.Unjoined(), nomadtest.Expect(1))
+		for answers, targets := range map[*nomadtest.Agent][]string{fresh: {fresh.SerfAddr(), alone.SerfAddr()}, old: {alone.SerfAddr()}} {
+			port := netip.MustParseAddrPort(strings.TrimPrefix(answers.URL(), "http://")).Port()
+			for _, opt := range []survey.Option{survey.WithPort(port), survey.WithAddress(survey.HTTPAddress(port))} {
+				assert.ErrorIs(t, maintain.Join(within(t, 5*time.Second), old.Client(), targets, opt), survey.ErrNotChecked)
+			}
+		}
+		assert.Empty(t, receivers(cluster, "/v1/agent/join"))
+	})
+}
+
+// The Client's server has joined a region without a quorum, and so has no peers of its own.
+func TestJoinThroughMemberWithoutPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		fresh := cluster.AddServer("fresh", nomadtest.Expect(3))
+		fresh.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"))
+		alone := cluster.AddServer("alone", nomadtest.Unjoined(), nomadtest.Expect(1))
+		assert.ErrorIs(t, maintain.Join(within(t, time.Minute), fresh.Client(), []string{alone.SerfAddr()}, urls(cluster)), nomad.ErrConflict)
+	})
+}
+
+// The Client can expect only one name in the certificates of all its agents.
+func TestJoinWithAgentsOfSeveralNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")), nomadtest.ClientAgents(1), nomadtest.MutualTLS())
+		client := cluster.Client("server-1", nomad.WithServerName("server.global.nomad"),
+			nomad.WithAddresses(cluster.URL("server-1"), cluster.URL("server-4"), cluster.URL("client-1")))
+		assert.NoError(t, maintain.Join(within(t, time.Minute), client, []string{cluster.Agent("server-4").SerfAddr()}))
+	})
+}
+
+func TestJoinOfMemberAsksForNoPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		require.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("server-1"), []string{cluster.Agent("server-2").SerfAddr()}))
+		assert.Empty(t, receivers(cluster, "/v1/status/peers"), "a region that hangs would delay the join")
 	})
 }

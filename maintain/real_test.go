@@ -167,8 +167,13 @@ func TestOnRealServersWrongGossipKey(t *testing.T) {
 }
 
 func TestSlowRestartWithLateStop(t *testing.T) {
-	for name, delay := range map[string]time.Duration{"at once": 0, "after 45 s": 45 * time.Second} {
+	unchecked := []survey.Option{survey.WithUncheckedServers(), survey.WithPort(realcluster.HTTPPort + 50)}
+	for name, test := range map[string]struct {
+		delay time.Duration
+		opts  []survey.Option
+	}{"at once": {}, "after 45 s": {delay: 45 * time.Second}, "unchecked": {45 * time.Second, unchecked}} {
 		t.Run(name, func(t *testing.T) {
+			delay := test.delay
 			c := startReal(t, false)
 			var rebooting sync.WaitGroup
 			defer rebooting.Wait()
@@ -189,7 +194,7 @@ func TestSlowRestartWithLateStop(t *testing.T) {
 				return nil
 			}
 			began := time.Now()
-			require.NoError(t, maintain.Restart(within(t, 10*time.Minute), c.client(c.Servers()[0]), "global", reboot, c.logging()))
+			require.NoError(t, maintain.Restart(within(t, 10*time.Minute), c.client(c.Servers()[0]), "global", reboot, append(test.opts, c.logging())...))
 			t.Log("the roll took", time.Since(began))
 			assert.EqualValues(t, 3, restarts.Load())
 			assert.Less(t, time.Since(began), 3*time.Minute+3*delay)

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptrace"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -21,6 +24,9 @@ const (
 	// about 40 s in a small pool.
 	gossipWait = 2 * time.Minute
 
+	// leaderWait limits how long Remove waits for an election, such as the one after the server's death.
+	leaderWait = 20 * time.Second
+
 	// pruneWait limits how long one server may take to drop a name, or Raft to drop a peer.
 	pruneWait = time.Minute
 )
@@ -30,7 +36,8 @@ const (
 //
 // name is the server's full name, such as server-2.global, or its short name if that is unique among
 // the regions, which [survey.WithRegions] can limit. If no server has the name, the error is
-// [nomad.ErrNotFound], and lists the members.
+// [nomad.ErrNotFound], and lists the members. It is also a [survey.ErrNotChecked] if a server could
+// not be asked for its own list.
 //
 // Remove changes nothing and fails with [nomad.ErrConflict] if the server responds at its HTTP address,
 // as one does that is only cut off from the others. It does the same if a running server has taken
@@ -96,10 +103,12 @@ func (r *removal) name() string { return show.Line(r.dead.Name) }
 // errNotYet is the kind of error for a step that is to be repeated.
 var errNotYet = errors.New("not yet")
 
+var errNeedsLeader = errors.New("removing a server requires a leader")
+
 // prepare finds the server and the others of its region, and returns an error unless it is safe to
 // remove it. It changes nothing.
 func (r *removal) prepare(ctx context.Context, name string, opts []survey.Option) error {
-	deadline := time.Now().Add(gossipWait)
+	began := time.Now()
 	var last error
 	for {
 		cluster, err := r.lookFor(ctx, name, opts)
@@ -109,9 +118,10 @@ func (r *removal) prepare(ctx context.Context, name string, opts []survey.Option
 		switch {
 		case last != nil && ctx.Err() != nil:
 			return ended(ctx, last)
+		case errors.Is(err, errNeedsLeader) && errors.Is(err, nomad.ErrUnavailable) && time.Since(began) < leaderWait:
 		case !errors.Is(err, errNotYet):
 			return err
-		case time.Now().After(deadline):
+		case time.Since(began) > gossipWait:
 			return refuse(nomad.ErrConflict, "%v after %v, so it may still be running", err, gossipWait)
 		}
 		last = err
@@ -129,6 +139,9 @@ func (r *removal) lookFor(ctx context.Context, name string, opts []survey.Option
 		return nil, err
 	}
 	region, server, err := findServer(cluster, name)
+	if errors.Is(err, nomad.ErrNotFound) && !r.acceptsUnchecked {
+		err = withUncheckedListers(err, cluster)
+	}
 	if err != nil || server.Address != "" {
 		return cluster, err
 	}
@@ -143,6 +156,20 @@ func (r *removal) lookFor(ctx context.Context, name string, opts []survey.Option
 		agents = append(agents, direct)
 	}
 	return glance(ctx, agents, opts)
+}
+
+// withUncheckedListers adds to the error for an unknown name that a server may still list it, if one
+// could not be asked.
+func withUncheckedListers(err error, cluster *survey.Cluster) error {
+	for _, region := range cluster.Regions {
+		for _, server := range region.Servers {
+			if server.Member.Status == nomad.StatusAlive && server.NotChecked != nil {
+				return fmt.Errorf("%w; but %s may still list it: %s; %w",
+					err, show.Line(server.Member.Name), show.Error(server.NotChecked), notChecked("skip it"))
+			}
+		}
+	}
+	return err
 }
 
 // glance asks each server at its own address, but does not wait for the leaders' reports.
@@ -162,7 +189,7 @@ func (r *removal) check(ctx context.Context, cluster *survey.Cluster, name strin
 		return err
 	}
 	r.dead = server.Member
-	if err := r.checkStopped(cluster, server); err != nil {
+	if err := r.checkStopped(ctx, cluster, server); err != nil {
 		return err
 	}
 	if err := r.findPruners(ctx, cluster, region); err != nil {
@@ -212,7 +239,7 @@ func findServer(cluster *survey.Cluster, name string) (*survey.Region, survey.Re
 }
 
 // checkStopped returns an error unless the server was asked at its own address, and is not there.
-func (r *removal) checkStopped(cluster *survey.Cluster, server survey.RegionServer) error {
+func (r *removal) checkStopped(ctx context.Context, cluster *survey.Cluster, server survey.RegionServer) error {
 	if replacement, ok := (&nomad.Members{Members: cluster.Report.Members}).Replacement(r.dead); ok && server.Responds != survey.Yes {
 		return r.replacedBy(replacement.Name)
 	}
@@ -222,17 +249,42 @@ func (r *removal) checkStopped(cluster *survey.Cluster, server survey.RegionServ
 		return r.replacedBy("a server that is running at its address")
 	case server.Responds == survey.Yes, !server.CertificateEnd.IsZero(), reach.IsTLSAlert(server.Err):
 		return refuse(nomad.ErrConflict, "%s still responds at %s; stop it first, or reconnect it if it is only cut off", r.name(), server.Address)
-	case r.acceptsUnchecked || server.Address != "" && !sharesAddress(cluster, server):
+	case r.acceptsUnchecked:
+		return nil
+	case server.Address != "" && !hasOtherResponse(server.NotChecked) && r.isAtConnectionLimit(ctx, server):
+		return refuse(nomad.ErrConflict, "%s still responds at %s, with too many connections; stop it first", r.name(), server.Address)
+	case server.Address != "" && !hasOtherResponse(server.NotChecked):
 		return nil
 	}
 	return fmt.Errorf("cannot tell whether %s has stopped: %s; %w", r.name(), show.Error(server.NotChecked), notChecked("rely on gossip instead"))
 }
 
-// sharesAddress reports whether another server has responded at the address that was tried for server.
-func sharesAddress(cluster *survey.Cluster, server survey.RegionServer) bool {
-	return slices.ContainsFunc(cluster.Report.Servers, func(other survey.Server) bool {
-		return other.Member.Name != server.Member.Name && other.Address == server.Address && other.Sees > 0
-	})
+// hasOtherResponse reports whether a server was not checked although something responds at its address.
+// That can be the server itself, for example with another scheme, or else the address is wrong. Only
+// a proxy's report that nothing is behind it is as good as no response.
+func hasOtherResponse(notChecked error) bool {
+	if response, ok := errors.AsType[*nomad.APIError](notChecked); ok {
+		return response.StatusCode < http.StatusBadGateway || response.StatusCode > http.StatusGatewayTimeout
+	}
+	return errors.Is(notChecked, nomad.ErrInvalidResponse) || errors.Is(notChecked, http.ErrSchemeMismatch) ||
+		errors.As(notChecked, new(interface{ IsReplacement() bool }))
+}
+
+// isAtConnectionLimit reports whether a server that has seemed to hang refuses requests with 429. The
+// error of a look does not say so.
+func (r *removal) isAtConnectionLimit(ctx context.Context, server survey.RegionServer) bool {
+	anonymous, err := reach.NewAnonymous(r.client, nomad.RoleServer, server.Member.Region(), nomad.WithAddress(server.Address), nomad.WithRetries(0))
+	if err != nil {
+		return false
+	}
+	defer anonymous.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	// The transport hides each 429, and opens another connection. A server that hangs gets only one.
+	var connections atomic.Int32
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }})
+	_, err = anonymous.Do(ctx, &nomad.Request{Path: "/v1/regions"}, nil)
+	return errors.Is(err, nomad.ErrTooManyRequests) || errors.Is(err, context.DeadlineExceeded) && connections.Load() > 2
 }
 
 func (r *removal) replacedBy(replacement string) error {
@@ -247,7 +299,7 @@ func (r *removal) findPruners(ctx context.Context, cluster *survey.Cluster, regi
 	}
 	leaderAddress, err := relay.Status.Leader(ctx)
 	if err != nil {
-		return fmt.Errorf("removing a server requires a leader: %w", err)
+		return fmt.Errorf("%w: %w", errNeedsLeader, err)
 	}
 	r.leader = pruner{client: relay}
 	r.followers = nil

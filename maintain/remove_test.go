@@ -66,6 +66,24 @@ func TestRemoveChangesNothing(t *testing.T) {
 			},
 			name: "server-2", kind: nomad.ErrConflict, reason: "still responds",
 		},
+		"a server that is cut off and has too many connections": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) {
+				c.Partition("server-2")
+				c.Agent("server-2").Inject(nomadtest.Status(429, "Your IP is issuing too many concurrent connections"))
+			},
+			name: "server-2", kind: nomad.ErrConflict, reason: "still responds",
+		},
+		"a server that is cut off and has TLS now": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) {
+				c.Partition("server-2")
+				c.Agent("server-2").Inject(nomadtest.Status(400, "Client sent an HTTP request to an HTTPS server."))
+			},
+			name: "server-2", kind: survey.ErrNotChecked, reason: "cannot tell whether server-2.global has stopped",
+		},
+		"an unknown name that a server may list": {
+			change: func(_ *testing.T, c *nomadtest.Cluster) { c.Agent("server-2").Inject(nomadtest.Stall()) },
+			name:   "server-9", kind: survey.ErrNotChecked, reason: "but server-2.global may still list it",
+		},
 		"a server whose HTTP port hangs": {
 			change: func(_ *testing.T, c *nomadtest.Cluster) { c.Agent("server-2").Inject(nomadtest.Stall()) },
 			name:   "server-2", kind: nomad.ErrConflict, reason: "gossip still lists server-2.global as alive after 2m0s",
@@ -226,5 +244,38 @@ func TestRemoveWaitsForLeaderAndRaft(t *testing.T) {
 
 		require.NoError(t, remove(t.Context()), "a second run finishes the work")
 		assert.NotContains(t, statuses(t, cluster.Agent("server-2")), dead.Name)
+	})
+}
+
+// The guessed address of the server that is cut off is that of a client agent on the same machine.
+func TestRemoveWithClientAgentAtGuessedAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		cluster.Partition("server-3")
+		client := cluster.Client("client-1", nomad.WithAddresses(cluster.URL("client-1"), cluster.URL("server-1"), cluster.URL("server-2")))
+		assert.ErrorIs(t, maintain.Remove(t.Context(), client, "server-3"), survey.ErrNotChecked)
+		assert.Empty(t, receivers(cluster, forceLeave))
+	})
+}
+
+// Just after the leader's death, the others still forward requests to it.
+func TestRemoveWaitsForElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		noConnection := nomadtest.Status(500, "rpc error: failed to get conn: dial tcp 127.0.0.1:4647: connect: connection refused")
+		for _, agent := range cluster.Agents() {
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if r.URL.Query().Has("stale") {
+					next(w, r)
+					return
+				}
+				noConnection(w, r, next)
+			}, nomadtest.On("/v1/status/leader"), nomadtest.For(15*time.Second))
+		}
+		var reasons []error
+		onWait := survey.WithOnWait(func(reason error) { reasons = append(reasons, reason) })
+		require.NoError(t, maintain.Remove(t.Context(), cluster.Client("server-1"), dead.Name, urls(cluster), onWait))
+		require.NotEmpty(t, reasons)
+		assert.ErrorContains(t, reasons[0], "requires a leader")
 	})
 }

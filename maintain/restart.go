@@ -25,9 +25,9 @@ const stopWait = 5 * time.Minute
 // stop, and the region is safe again, also after the last server. If the server does not stop within
 // five minutes, or restart fails, the error names the server, and no other one is restarted.
 //
-// Restart sees a server stop when the server closes an open request or refuses a new one, or when
-// gossip gives it up. With [survey.WithUncheckedServers], it follows the log of a server that it cannot
-// reach at its own address instead, which ends when the server stops.
+// Restart sees a server stop when two open requests to it break at once, or when gossip gives it up. If
+// [survey.WithUncheckedServers] lets it pass over a server, these requests follow the logs of the servers,
+// and the Client must list a server or a load balancer of servers.
 //
 // It waits for as long as the context allows. When that ends, the error wraps the context's error and
 // the last reason for waiting. A region of one or two servers is never safe, and nor is one with a dead
@@ -62,7 +62,7 @@ func Restart(ctx context.Context, client *nomad.Client, region string, restart f
 			return nil
 		}
 		delete(pending, server.Member.Name)
-		if err := r.restartServer(ctx, server); err != nil {
+		if err := r.restartServer(ctx, current, server); err != nil {
 			return err
 		}
 		if current, err = r.waitUntilSafe(ctx); err != nil {
@@ -104,9 +104,21 @@ func (r *roll) waitUntilSafe(ctx context.Context) (*survey.Region, error) {
 }
 
 // restartServer calls the restart function, and returns once the server has been seen to stop.
-func (r *roll) restartServer(ctx context.Context, server survey.RegionServer) error {
+func (r *roll) restartServer(ctx context.Context, region *survey.Region, server survey.RegionServer) error {
 	name := show.Line(server.Member.Name)
-	watch, err := watchForStop(ctx, r.client, server)
+	newOpener := holdQuery
+	// If some servers cannot be reached, an address that seems to be this one's may be a load balancer.
+	isSuspect := func(s survey.RegionServer) bool {
+		return s.NotChecked != nil || s.Address == server.Address && s.Member.Name != server.Member.Name
+	}
+	if slices.ContainsFunc(region.Servers, isSuspect) {
+		newOpener = followLog
+	}
+	open, err := newOpener(r.client, server)
+	if err != nil {
+		return err
+	}
+	watch, err := watchForStop(ctx, open)
 	if err != nil {
 		return fmt.Errorf("%s was not restarted, because it cannot be watched: %w", name, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -85,6 +86,13 @@ func TestRestartEndsAtFirstServer(t *testing.T) {
 			func(a *nomadtest.Agent) error { a.Inject(nomadtest.Stall(), nomadtest.For(time.Minute)); return nil },
 			"^server-2.global has not been seen to stop",
 		},
+		"a connection breaks": {
+			func(a *nomadtest.Agent) error {
+				a.Inject(nomadtest.ResetAfter(0), nomadtest.On("/v1/nodes"), nomadtest.Times(1))
+				return nil
+			},
+			"^server-2.global has not been seen to stop",
+		},
 		"the command fails": {
 			func(*nomadtest.Agent) error { return errCommand },
 			"^restarting server-2.global: exit status 255$",
@@ -150,5 +158,22 @@ func TestRestartSkipsRemovedServer(t *testing.T) {
 		r := &rebooter{t: t, cluster: cluster}
 		require.NoError(t, maintain.Restart(within(t, time.Hour), global.Client(), "eu", r.restart, urls(cluster)))
 		assert.ElementsMatch(t, []string{"server-2.eu", "server-3.eu", "server-4.eu"}, r.names)
+	})
+}
+
+// The Client lists a client agent first, and then a server behind a proxy that ends each request after 30 s.
+func TestRestartThroughProxyThatEndsTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+		limit := cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second)
+			defer cancel()
+			next(w, r.WithContext(ctx))
+		}, nomadtest.On("monitor"))
+		client := cluster.Client("client-1", nomad.WithAddresses(cluster.URL("client-1"), cluster.URL("server-1")))
+		r := &rebooter{t: t, cluster: cluster, delay: 90 * time.Second, downtime: 2 * time.Minute}
+		require.NoError(t, maintain.Restart(within(t, time.Hour), client, "global", r.restart, survey.WithUncheckedServers()))
+		assert.Greater(t, limit.Hits(), 6, "the proxy has ended some logs")
+		assert.Len(t, r.names, 3)
 	})
 }

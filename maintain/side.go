@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/survey"
 )
 
 // A side is what one agent says about the cluster that it belongs to, before or after a join.
@@ -24,7 +25,7 @@ type side struct {
 	// isTarget is set for a server that is to be joined, which can also be an agent of the Client.
 	isTarget bool
 
-	// err says why the agent has not listed its regions. The maps are then empty.
+	// err says why the agent has not responded. The maps are then empty, as they are if nobody has asked.
 	err error
 
 	// peers holds the Raft peers of each region that the agent knows. If it could not list them, the
@@ -38,24 +39,32 @@ type side struct {
 }
 
 // askAgents asks all agents of the Client at the same time.
-func (j *joiner) askAgents(ctx context.Context) []*side {
+func (j *joiner) askAgents(ctx context.Context, needsPeers bool) []*side {
 	sides := make([]*side, len(j.agents))
 	var asking sync.WaitGroup
 	for i, agent := range j.agents {
-		asking.Go(func() { sides[i] = j.askAgent(ctx, agent) })
+		asking.Go(func() { sides[i] = j.askAgent(ctx, agent, needsPeers) })
 	}
 	asking.Wait()
 	return sides
 }
 
-// askAgent asks an agent of the Client for its peers and its members.
-func (j *joiner) askAgent(ctx context.Context, agent *nomad.Client) *side {
-	s := j.askSide(ctx, agent)
-	if s.err != nil {
-		s.membersErr = s.err
-		return s
+// askAgent asks an agent of the Client for its members. It asks for the peers only if they are needed
+// or the members are refused, because a region that hangs makes that slow.
+func (j *joiner) askAgent(ctx context.Context, agent *nomad.Client, needsPeers bool) *side {
+	members, err := agent.Agent.Members(ctx)
+	if name := reach.ServerNameOffered(err); name != "" {
+		// The Client lists servers of several regions, and can expect only one name.
+		if renamed, renameErr := agent.With(nomad.WithServerName(name)); renameErr == nil {
+			agent = renamed
+			members, err = agent.Agent.Members(ctx)
+		}
 	}
-	s.members, s.membersErr = agent.Agent.Members(ctx)
+	s := &side{address: agent.Address(), client: agent, err: err}
+	if errors.As(err, new(*nomad.APIError)) || err == nil && needsPeers {
+		s = j.askSide(ctx, agent)
+	}
+	s.members, s.membersErr = members, err
 	return s
 }
 
@@ -80,14 +89,24 @@ func (j *joiner) askSide(ctx context.Context, agent *nomad.Client) *side {
 		s.err = err
 		return s
 	}
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	slots := make(chan struct{}, survey.DefaultConcurrency)
 	for _, region := range regions {
-		peers, err := ask("/v1/status/peers", url.Values{"stale": {"true"}, "region": {region}})
-		if err != nil {
-			s.peersErr[region] = err
-			continue
-		}
-		s.peers[region] = peers
+		slots <- struct{}{}
+		asking.Go(func() {
+			peers, err := ask("/v1/status/peers", url.Values{"stale": {"true"}, "region": {region}})
+			<-slots
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				s.peersErr[region] = err
+			} else {
+				s.peers[region] = peers
+			}
+		})
 	}
+	asking.Wait()
 	return s
 }
 
@@ -183,7 +202,7 @@ func (s *side) checkInPool(ctx context.Context, pool *side) error {
 		return nil
 	}
 	if s.err != nil {
-		if pool.hasAbsentMemberAt(s.hostAddresses(ctx)) {
+		if reach.IsFromClientAgent(s.err) || pool.hasAbsentMemberAt(s.hostAddresses(ctx)) {
 			return nil
 		}
 		return errors.New("cannot tell whether it is a member: " + reach.Reason(s.err))
@@ -191,7 +210,7 @@ func (s *side) checkInPool(ctx context.Context, pool *side) error {
 	const advice = "it is not in the same gossip pool as the server that has made the join; add its gossip address to those to join"
 	self, isKnown := s.self()
 	if !isKnown || pool.members == nil {
-		if s.sharesPeer(pool) {
+		if s.sharesPeer(pool) || s.listsPeerOf(pool) {
 			return nil
 		}
 		return errors.New(advice)
@@ -201,6 +220,13 @@ func (s *side) checkInPool(ctx context.Context, pool *side) error {
 		return errors.New(advice)
 	}
 	return nil
+}
+
+// listsPeerOf reports whether one of the side's alive members is a Raft peer of another side.
+func (s *side) listsPeerOf(other *side) bool {
+	return s.members != nil && slices.ContainsFunc(s.members.Members, func(m nomad.Member) bool {
+		return slices.ContainsFunc(other.peers[m.Region()], m.IsLeader)
+	})
 }
 
 // hasAbsentMemberAt reports whether the side lists a member that is not alive at one of the IP

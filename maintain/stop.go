@@ -12,30 +12,77 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/agentconn"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/survey"
 )
 
 // A stopWatch notices when the process of one server ends. Polling would miss a quick restart, and so
-// does the server's leader, so the watch keeps a request open, which cannot outlive the process.
+// does the server's leader, so the watch keeps requests open, which cannot outlive the process. A proxy or
+// the network can break one of them too, so there are two, and the server has stopped if both break at once.
 type stopWatch struct {
 	stopped chan struct{} // stopped is closed when the server has stopped.
+	stop    func()        // stop closes stopped.
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+
+	mu       sync.Mutex
+	brokenAt [2]time.Time
 }
 
-// watchForStop starts a watch, and returns once its request is open. The caller must close the watch.
-func watchForStop(ctx context.Context, client *nomad.Client, server survey.RegionServer) (*stopWatch, error) {
+const (
+	// stagger is the time between the two requests, so that a time limit ends them at different times.
+	stagger = time.Second
+
+	// atOnce is the longest time between two breaks that count as one event.
+	atOnce = stagger / 2
+)
+
+// An opener sends a request that lasts. It returns a function that waits until the request has ended,
+// and reports whether it broke.
+type opener func(context.Context) (wait func() (isBroken bool), err error)
+
+// watchForStop starts a watch, and returns once its requests are open. The caller must close the watch.
+func watchForStop(ctx context.Context, open opener) (*stopWatch, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &stopWatch{stopped: make(chan struct{}), cancel: cancel}
-	start := w.holdQuery
-	if server.NotChecked != nil {
-		start = w.followLog
-	}
-	if err := start(ctx, client, server); err != nil {
-		w.close()
-		return nil, err
+	w.stop = sync.OnceFunc(func() { close(w.stopped) })
+	for i := range w.brokenAt {
+		sleep(ctx, time.Duration(i)*stagger)
+		wait, err := open(ctx)
+		if err != nil {
+			w.close()
+			return nil, err
+		}
+		w.running.Go(func() { w.keepOpen(ctx, i, open, wait) })
 	}
 	return w, nil
+}
+
+// keepOpen waits for request i, and sends it again each time that it has ended.
+func (w *stopWatch) keepOpen(ctx context.Context, i int, open opener, wait func() bool) {
+	for {
+		began := time.Now()
+		if wait() && ctx.Err() == nil {
+			w.noteBreak(i)
+		}
+		sleep(ctx, 100*time.Millisecond-time.Since(began))
+		if ctx.Err() != nil {
+			return
+		}
+		var err error
+		if wait, err = open(ctx); err != nil {
+			wait = func() bool { return showsStop(err) }
+		}
+	}
+}
+
+func (w *stopWatch) noteBreak(i int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.brokenAt[i] = time.Now()
+	if w.brokenAt[i].Sub(w.brokenAt[1-i]) <= atOnce {
+		w.stop()
+	}
 }
 
 // hasSeenStop reports whether the server has stopped. It waits for that for up to d.
@@ -54,54 +101,46 @@ func (w *stopWatch) close() {
 	w.running.Wait()
 }
 
-// heldQuery is a blocking query that no write can end, and that needs no leader. Its wait is shorter
-// than the idle timeout of a proxy.
-var heldQuery = nomad.Request{Path: "/v1/nodes", Query: url.Values{
-	"stale": {"true"}, "index": {"9223372036854775807"}, "wait": {"13s"}, "per_page": {"1"},
-}}
-
-// holdQuery keeps a blocking query open at the server's own address.
-func (w *stopWatch) holdQuery(ctx context.Context, client *nomad.Client, server survey.RegionServer) error {
+// holdQuery returns an opener of blocking queries at the server's own address.
+func holdQuery(client *nomad.Client, server survey.RegionServer) (opener, error) {
 	direct, err := survey.Direct(client, server.Address, nomad.RoleServer, server.Member.Region())
 	if err == nil {
 		direct, err = direct.With(nomad.WithRetries(0))
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	// A failure of this request is not a stop, because the server has not been told to restart yet.
-	if _, err := direct.Do(ctx, &nomad.Request{Path: heldQuery.Path, Query: url.Values{"stale": {"true"}, "per_page": {"1"}}}, nil); err != nil {
-		return err
-	}
-	sending, sent := context.WithTimeout(ctx, time.Second) // A custom transport may not call the hook.
-	defer sent()
-	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { sent() }})
-	w.running.Go(func() {
-		for ctx.Err() == nil {
-			began := time.Now()
-			_, err := direct.Do(traced, &heldQuery, nil)
-			if ctx.Err() == nil && showsStop(err) {
-				close(w.stopped)
-				return
-			}
-			if time.Since(began) < time.Second || err != nil {
-				sleep(ctx, 100*time.Millisecond)
-			}
+	// No write can end this query, and it needs no leader. Its wait is shorter than the idle timeout of a proxy.
+	query := &nomad.Request{Path: "/v1/nodes", Query: url.Values{
+		"stale": {"true"}, "index": {"9223372036854775807"}, "wait": {"13s"}, "per_page": {"1"},
+	}}
+	return func(ctx context.Context) (func() bool, error) {
+		sending, sent := context.WithTimeout(ctx, time.Second) // A custom transport may not call the hook.
+		defer sent()
+		traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { sent() }})
+		result := make(chan error, 1)
+		go func() {
+			_, err := direct.Do(traced, query, nil)
+			result <- err
+		}()
+		select {
+		case err := <-result:
+			return func() bool { return false }, err
+		case <-sending.Done():
+			return func() bool { return showsStop(<-result) }, nil
 		}
-	})
-	<-sending.Done()
-	return nil
+	}, nil
 }
 
-// showsStop reports whether the error of a request to a server's own address shows that its process
-// has ended. A timeout does not, because it can be a fault of the network.
+// showsStop reports whether a request to a server fails as it does when that server's process has ended.
+// A timeout does not show that, because it can be a fault of the network.
 func showsStop(err error) bool {
-	if errors.Is(err, nomad.ErrTooManyRequests) || errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, nomad.ErrTooManyRequests) || errors.Is(err, nomad.ErrNoLeader) || errors.Is(err, context.DeadlineExceeded) {
 		return false
 	}
 	if response, ok := errors.AsType[*nomad.APIError](err); ok {
-		// The server has a proxy of its own, which has lost its connection or cannot make one.
-		return response.StatusCode == http.StatusBadGateway || response.StatusCode == http.StatusServiceUnavailable
+		// A proxy, or an agent that forwards the request, has lost its connection or cannot make one.
+		return response.StatusCode != http.StatusGatewayTimeout && errors.Is(err, nomad.ErrUnavailable)
 	}
 	if timeout, ok := errors.AsType[interface {
 		error
@@ -112,23 +151,29 @@ func showsStop(err error) bool {
 	return agentconn.IsConnectionRefused(err) || agentconn.IsLost(err)
 }
 
-// followLog follows the server's log through the Client's agent.
-func (w *stopWatch) followLog(ctx context.Context, client *nomad.Client, server survey.RegionServer) error {
-	inRegion, err := client.With(nomad.WithRegion(server.Member.Region()))
+// followLog returns an opener of the server's log, through the first agent of the Client that is a server.
+func followLog(client *nomad.Client, server survey.RegionServer) (opener, error) {
+	inRegion, err := client.With(nomad.WithRegion(server.Member.Region()), nomad.WithRetries(0))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	log, err := inRegion.Agent.Monitor(ctx, nomad.MonitorOptions{Level: nomad.LevelError, Target: nomad.OnServer(server.Member.Name)})
+	agents, err := reach.SplitByAddress(inRegion)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	w.running.Go(func() {
-		defer log.Close()
-		// A log that stalls counts too, because a forwarded one cannot show more of a machine that is off.
-		io.Copy(io.Discard, log)
-		if ctx.Err() == nil {
-			close(w.stopped)
+	options := nomad.MonitorOptions{Level: nomad.LevelError, Target: nomad.OnServer(server.Member.Name)}
+	return func(ctx context.Context) (func() bool, error) {
+		var log *nomad.LogStream
+		var err error
+		for _, agent := range agents {
+			if log, err = agent.Agent.Monitor(nomad.FailFast(ctx), options); !errors.Is(err, nomad.ErrServerOnly) {
+				break
+			}
 		}
-	})
-	return nil
+		return func() bool {
+			defer log.Close()
+			io.Copy(io.Discard, log)
+			return true
+		}, err
+	}, nil
 }

@@ -93,6 +93,18 @@ func (t *target) isAt(server *targetServer, m nomad.Member) bool {
 	return slices.Contains(server.ips, m.Addr.Unmap()) && (t.port == 0 || t.port == m.Port)
 }
 
+// isAmong reports whether all of the target's servers are alive members.
+func (t *target) isAmong(members *nomad.Members) bool {
+	return len(t.servers) > 0 && !slices.ContainsFunc(t.servers, func(s *targetServer) bool { return !t.isMember(s, members) })
+}
+
+// isMember reports whether one of the target's servers is an alive member. members can be nil.
+func (t *target) isMember(server *targetServer, members *nomad.Members) bool {
+	return members != nil && slices.ContainsFunc(members.Members, func(m nomad.Member) bool {
+		return m.Status == nomad.StatusAlive && t.isAt(server, m)
+	})
+}
+
 // whyUnasked returns why a server of the target may be another cluster, or nil if none may.
 func (t *target) whyUnasked() error {
 	const advice = notChecked("join it unasked")

@@ -162,6 +162,7 @@ func (r *Report) collectServers(ctx context.Context, coll *collector, targets []
 // its machine is usually gone, and would delay every survey for a day.
 func (c *collector) probeMember(ctx context.Context, server target) observation {
 	if hasLeft(server.member) {
+		server.ignoresOthers = true // Its address may have passed to another cluster that has no leader yet.
 		var cancel context.CancelFunc
 		ctx, cancel = transport.WithUncountedTimeout(ctx, c.gracePeriod())
 		defer cancel()

@@ -698,3 +698,24 @@ func TestServerThatIsListedAsLeft(t *testing.T) {
 		assert.Equal(t, "server-2.global", report.Servers[1].Member.Name)
 	})
 }
+
+// Another cluster's new server, which has no leader, has the address of a server that has left.
+func TestNoTokenAtAddressOfServerThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(4, nomadtest.Expect(3)), nomadtest.ACLs())
+		stranger := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("stranger"), nomadtest.Expect(3))).Agent("stranger")
+		cluster.Agent("server-4").Leave()
+		report, err := survey.Run(t.Context(), cluster.Client("server-1"), survey.WithAddress(func(m nomad.Member) string {
+			if m.Name == "server-4.global" {
+				return stranger.URL()
+			}
+			return cluster.URL(m.Name)
+		}))
+		require.NoError(t, err)
+		assert.True(t, report.OK())
+		require.NotEmpty(t, stranger.Requests())
+		for _, request := range stranger.Requests() {
+			assert.Empty(t, request.Token.Reveal(), request.Path)
+		}
+	})
+}

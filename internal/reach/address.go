@@ -64,3 +64,11 @@ func HostAddresses(ctx context.Context, host string) ([]netip.Addr, error) {
 var LookupHost = func(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
+
+// IsFromClientAgent reports whether err rejects the certificate of a client agent, because another name
+// was expected.
+func IsFromClientAgent(err error) bool {
+	mismatch, ok := errors.AsType[x509.HostnameError](err)
+	isClientName := func(name string) bool { return strings.HasPrefix(name, "client.") && strings.HasSuffix(name, ".nomad") }
+	return ok && ServerNameOffered(err) == "" && slices.ContainsFunc(mismatch.Certificate.DNSNames, isClientName)
+}

@@ -265,9 +265,11 @@ func (r *rotation) checkLeaders() error {
 // checkOverlooked returns errNotReady if there were signs, when the command started, of a server that
 // is in no list of members. A server does not list those that were down when it started.
 func (r *rotation) checkOverlooked() error {
-	if len(r.cluster.Problems) > 0 {
-		return fmt.Errorf("%w: an agent at -address may miss the change: %w; start or join it, or leave it out if it is no server "+
-			"of this cluster", errNotReady, r.cluster.Problems[0])
+	for _, problem := range r.cluster.Problems {
+		if !reach.IsFromClientAgent(problem) {
+			return fmt.Errorf("%w: an agent at -address may miss the change: %w; start or join it, or leave it out if it is no server "+
+				"of this cluster", errNotReady, problem)
+		}
 	}
 	for _, region := range r.cluster.Regions {
 		expected := 0

@@ -313,3 +313,14 @@ func TestRotationStopsForServersThatNobodyLists(t *testing.T) {
 		assert.NotEqual(t, before, gossipKeys(t, agent))
 	})
 }
+
+// The certificate of a client agent does not have the name that is expected of the servers.
+func TestRotationWithListedClientAgent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1), nomadtest.MutualTLS(), nomadtest.GossipKey(randomGossipKey()))
+		files := cluster.TLSFiles()
+		got := runAs(t, "nomadops", "rotate-key", "-out", filepath.Join(t.TempDir(), "key"), "-address", addresses(cluster),
+			"-ca-cert", files.CAFile, "-client-cert", files.CertFile, "-client-key", files.KeyFile, "-tls-server-name", "server.global.nomad")
+		assert.Zero(t, got.code, got.out+got.log)
+	})
+}
