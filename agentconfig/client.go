@@ -13,7 +13,7 @@ type Client struct {
 	// Node.
 	NodeClass         string                   // arbitrary text for use in constraints
 	NodePool          string                   // node pool; default "default"
-	Meta              map[string]string        // metadata
+	Meta              map[string]string        `wire:"free"` // metadata
 	Options           map[string]secret.Secret // fingerprinter and driver options by name; they may be secret
 	DefaultIneligible bool                     // a new node is not eligible for scheduling (since 2.0.3)
 	NoHostUUID        bool                     // the node ID is random, not derived from the host's; default true
@@ -21,7 +21,7 @@ type Client struct {
 	IntroToken        secret.Secret            // token to register a new node; not redacted by the agent (since 1.11)
 
 	// Servers.
-	Servers    []string   // addresses of servers, each host:port
+	Servers    []string   `wire:"free"` // addresses of servers, each host:port
 	ServerJoin ServerJoin // how the client finds servers at startup
 
 	// Directories and the log file. The default directories depend on DataDir.

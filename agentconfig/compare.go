@@ -45,8 +45,8 @@ func compare(configs []*Config, report func(path string, values []reflect.Value,
 		c.noClient = c.noClient && !config.Client.Enabled
 	}
 	for i, config := range configs {
-		if c.isMixed && config != nil && config.raw != nil {
-			nodes[i].sent = sentBy(*config.raw)
+		if config != nil {
+			nodes[i].sent = config.sent()
 		}
 	}
 	c.compare(nodes, "")
@@ -129,10 +129,26 @@ func (c *comparison) compareFields(nodes []node, t reflect.Type, path string) {
 			}
 			if sent, isObject := n.sent.(map[string]any); isObject {
 				child.sent, child.isSent = sent[field.Name]
+				child.isSent = child.isSent || !c.isMixed
 			}
+			child.value = valueToCompare(child, field.Tag)
 			return child
 		}), strings.TrimPrefix(path+"."+field.Name, "."))
 	}
+}
+
+// valueToCompare returns the value of a field that has a tag. A duration that agents send as text is
+// zero both for "0s" and if it is not set, so that is decided by what was sent.
+func valueToCompare(field node, tag reflect.StructTag) reflect.Value {
+	switch wire := tag.Get("wire"); {
+	case wire == "free":
+		return asFreeText(field.value)
+	case wire != "text" || field.value.Kind() == reflect.Pointer || !field.value.IsZero():
+		return field.value
+	case isZeroDuration(field.sent):
+		return reflect.ValueOf(new(time.Duration))
+	}
+	return reflect.Value{}
 }
 
 // compareLists compares lists of blocks. The elements have no order if they have names: agents list their plugins in any order.
@@ -232,8 +248,8 @@ func (c *comparison) isSame(path string, a, b reflect.Value) bool {
 	if a.Kind() == reflect.Slice && a.Len()+b.Len() == 0 || reflect.DeepEqual(a.Interface(), b.Interface()) {
 		return true
 	}
-	if setting, ok := a.Interface().(Setting); ok && setting.hasSameValue(b.Interface().(Setting)) {
-		return true
+	if setting, ok := a.Interface().(Setting); ok {
+		return setting.isSameAs(b.Interface().(Setting))
 	}
 	if list, ok := a.Interface().([]Endpoint); ok && isSameWhenStored(path, list, b.Interface().([]Endpoint)) {
 		return true
@@ -266,6 +282,13 @@ func secretsIn(v reflect.Value) (secrets []string) {
 		for _, argument := range list {
 			secrets = append(secrets, argument.Reveal())
 		}
+	case []freeText:
+		for _, element := range list {
+			if strings.Contains(element.String(), show.Mark) {
+				secrets = append(secrets, element.text)
+			}
+		}
+		secrets = setOf(secrets)
 	case []Endpoint:
 		for _, address := range list {
 			if strings.Contains(address.String(), show.Mark) {
@@ -284,12 +307,8 @@ func plain(v reflect.Value) string {
 		return value.Reveal()
 	case Endpoint:
 		return value.Reveal()
-	case Setting:
-		var plain string // of JSON, in which "<" can be escaped
-		if json.Unmarshal(value.Reveal(), &plain) != nil {
-			plain = string(value.Reveal())
-		}
-		return plain
+	case freeText:
+		return value.text
 	}
 	return text(v)
 }
@@ -312,6 +331,10 @@ func text(v reflect.Value) string {
 		return value
 	case time.Duration:
 		return value.String()
+	case Setting:
+		switches, _ := value.switches()
+		b, _ := show.JSON(switches)
+		return strings.Trim(string(b), `"`)
 	case encoding.TextMarshaler:
 		b, _ := value.MarshalText()
 		return string(b)

@@ -13,7 +13,7 @@
 // of Nomad that reports the field.
 //
 // Types are named after the blocks in Nomad's documentation, and fields have the names that agents use in JSON. The struct tag
-// wire:"text" is for internal use. [Diff] compares two configurations.
+// wire is for internal use. [Diff] compares two configurations.
 //
 // # Secrets
 //
@@ -21,8 +21,9 @@
 // Setting, for which packages fmt, log/slog, encoding/json and json/v2 print "<redacted>" in place of the secret. Reveal returns what
 // the agent sent, which is also "<redacted>" if the agent redacted the value.
 //
-// Fields of plain text, such as Client.Servers, are not redacted. They show any secret that an
-// operator has put there.
+// Metadata, tags and Client.Servers are plain strings. When their block is printed or encoded, or when
+// they differ, a value with the name or the form of a secret is redacted too, such as api_key:abc or a
+// URL with a password. The booleans among the settings of a plugin are not redacted there.
 package agentconfig
 
 import (
@@ -154,18 +155,27 @@ func (c Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 // MarshalJSON encodes the configuration with Nomad's field names and structure, and with secrets as "<redacted>". The result includes
 // every field of Config, regardless of what the agent sent. A field that the agent's version does not have is zero, and an unset list
 // or value is null. The values that Unknown returns are not included.
-func (c Config) MarshalJSON() ([]byte, error) { return marshal(reflect.ValueOf(c)) }
+func (c Config) MarshalJSON() ([]byte, error) { return marshalAsSent(reflect.ValueOf(c), c.sent()) }
+
+// sent returns the JSON from which the configuration was decoded, or nil.
+func (c Config) sent() any {
+	if c.raw == nil {
+		return nil
+	}
+	return sentBy(*c.raw)
+}
 
 // Redacted returns the same JSON as MarshalJSON, but omits the settings that the agent's version does not have. Store it as a baseline
 // to find out later what has changed: after you decode it, Diff can compare it with a configuration from any version.
 func (c Config) Redacted() json.RawMessage {
-	text, err := c.MarshalJSON()
+	sent := c.sent()
+	text, err := marshalAsSent(reflect.ValueOf(c), sent)
 	if c.raw == nil || err != nil {
 		return text
 	}
 	var config any
 	_ = json.Unmarshal(text, &config) // It was just encoded.
-	prune(config, sentBy(*c.raw))
+	prune(config, sent)
 	text, _ = show.JSON(config)
 	return text
 }

@@ -23,9 +23,7 @@ func (d Difference) String() string { return fmt.Sprintf("%s: %q -> %q", show.Li
 // without a trailing slash, and the same list in a different order. For common settings such as Server.RaftMultiplier, an unset value
 // is equivalent to the default.
 //
-// A garbage collection threshold of Server or a LogRotateDuration that is configured as "0s"
-// decodes like one that is not set. Diff therefore misses the difference between the two, although
-// Nomad uses zero for the first and the default for the second.
+// A duration that is configured as "0s" differs from one that is not set, for which Nomad uses a default.
 //
 // A secret is shown as "<redacted>", or as an empty string if it is not set. A secret that has already been redacted, by the agent or
 // by encoding it as JSON, cannot be compared. Other secrets, such as the settings of a go-discover expression, are compared, so both

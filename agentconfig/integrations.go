@@ -32,7 +32,7 @@ type Consul struct {
 	ChecksUseAdvertise *bool    // Consul checks the advertised address instead of the bind address
 	ServerAutoJoin     *bool    // servers find other servers in Consul
 	ClientAutoJoin     *bool    // clients find servers in Consul
-	Tags               []string // tags of the services that the agent registers
+	Tags               []string `wire:"free"` // tags of the services that the agent registers
 
 	// Service registration of a server.
 	ServerServiceName            string // name of the service; default nomad
@@ -93,7 +93,7 @@ type Identity struct {
 	File        *bool             // the identity is exposed to tasks in a file
 	Filepath    string            // path of that file; empty for the default (since 1.9)
 	TTL         *time.Duration    // how long the identity is valid
-	ExtraClaims map[string]string // additional claims (since 1.8.3)
+	ExtraClaims map[string]string `wire:"free"` // additional claims (since 1.8.3)
 }
 
 // Telemetry configures which metrics an agent collects and where it sends them.
@@ -124,7 +124,7 @@ type Telemetry struct {
 	StatsiteAddr      string   // address of statsite
 	StatsdAddr        string   // address of statsd
 	DataDogAddr       string   // address of DataDog's statsd
-	DataDogTags       []string // tags added to all metrics for DataDog
+	DataDogTags       []string `wire:"free"` // tags added to all metrics for DataDog
 
 	// Circonus: API.
 	CirconusAPIToken           secret.Secret // token; redacted by the agent
@@ -137,8 +137,8 @@ type Telemetry struct {
 	CirconusCheckID                    string        // ID of an existing check
 	CirconusCheckForceMetricActivation string        // whether inactive metrics are activated: true or false
 	CirconusCheckInstanceID            string        // source of the metrics; empty for host and application
-	CirconusCheckSearchTag             string        // tag used to find the check
-	CirconusCheckTags                  string        // tags of the check, separated by commas
+	CirconusCheckSearchTag             string        `wire:"free"` // tag used to find the check
+	CirconusCheckTags                  string        `wire:"free"` // tags of the check, separated by commas
 	CirconusCheckDisplayName           string        // display name; empty for "Nomad"
 
 	// Circonus: broker.

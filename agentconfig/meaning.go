@@ -75,6 +75,12 @@ func meaningOf(setting string, v reflect.Value) (meaning string, hasOne bool) {
 		if setting != "Files" && setting != "ConfigPaths" { // Of these the later one wins.
 			return strings.Join(setOf(value), "\n"), true
 		}
+	case []freeText:
+		var texts []string
+		for _, element := range value {
+			texts = append(texts, element.String())
+		}
+		return strings.Join(setOf(texts), "\n"), true
 	case []Endpoint:
 		return strings.Join(joinSet(setting, value), "\n"), true
 	}

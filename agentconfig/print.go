@@ -128,15 +128,25 @@ func format(f fmt.State, block json.Marshaler) {
 }
 
 // marshal encodes a value as Nomad does, a block with all its fields.
-func marshal(v reflect.Value) ([]byte, error) {
+func marshal(v reflect.Value) ([]byte, error) { return marshalAsSent(v, nil) }
+
+// marshalAsSent is like marshal, but keeps a duration of zero apart from an unset one. sent is the JSON
+// from which the value was decoded, or nil.
+func marshalAsSent(v reflect.Value, sent any) ([]byte, error) {
 	var b bytes.Buffer
-	err := encode(jsontext.NewEncoder(&b, jsontext.AllowInvalidUTF8(true)), v, "")
+	err := encode(jsontext.NewEncoder(&b, jsontext.AllowInvalidUTF8(true)), v, "", sent)
 	return bytes.TrimSpace(b.Bytes()), err
 }
 
 // encode writes the value of a field that has a tag. A duration is a number of nanoseconds, with wire:"text" a string.
-func encode(enc *jsontext.Encoder, v reflect.Value, tag reflect.StructTag) error {
+func encode(enc *jsontext.Encoder, v reflect.Value, tag reflect.StructTag, sent any) error {
+	if tag.Get("wire") == "free" {
+		v = asFreeText(v)
+	}
 	if d, ok := v.Interface().(time.Duration); ok {
+		if tag.Get("wire") == "text" && d == 0 && isZeroDuration(sent) {
+			return enc.WriteToken(jsontext.String("0s"))
+		}
 		if tag.Get("wire") == "text" {
 			return enc.WriteToken(jsontext.String(durationText(d)))
 		}
@@ -150,31 +160,50 @@ func encode(enc *jsontext.Encoder, v reflect.Value, tag reflect.StructTag) error
 	}
 	switch {
 	case v.Kind() == reflect.Pointer:
-		return encode(enc, v.Elem(), tag)
+		return encode(enc, v.Elem(), tag, sent)
 	case v.Kind() == reflect.Slice:
-		return encodeList(enc, v)
+		return encodeList(enc, v, sent)
 	case isBlock(v.Type()):
-		return encodeBlock(enc, v)
+		return encodeBlock(enc, v, sent)
 	}
-	return json.MarshalEncode(enc, v.Interface(), json.Deterministic(true)) // values of maps are strings
+	return json.MarshalEncode(enc, v.Interface(), json.Deterministic(true), withSwitches)
 }
 
-func encodeList(enc *jsontext.Encoder, list reflect.Value) error {
+// withSwitches encodes the setting of a plugin with its booleans.
+var withSwitches = json.WithMarshalers(json.MarshalToFunc(func(enc *jsontext.Encoder, s Setting) error {
+	switches, _ := s.switches()
+	return json.MarshalEncode(enc, switches, json.Deterministic(true))
+}))
+
+// isZeroDuration reports whether an agent has sent a text such as "0s".
+func isZeroDuration(sent any) bool {
+	text, _ := sent.(string)
+	d, err := time.ParseDuration(text)
+	return err == nil && d == 0
+}
+
+func encodeList(enc *jsontext.Encoder, list reflect.Value, sent any) error {
 	if err := enc.WriteToken(jsontext.BeginArray); err != nil {
 		return err
 	}
+	elements, _ := sent.([]any)
 	for i := range list.Len() {
-		if err := encode(enc, list.Index(i), ""); err != nil {
+		var element any
+		if i < len(elements) {
+			element = elements[i]
+		}
+		if err := encode(enc, list.Index(i), "", element); err != nil {
 			return err
 		}
 	}
 	return enc.WriteToken(jsontext.EndArray)
 }
 
-func encodeBlock(enc *jsontext.Encoder, block reflect.Value) error {
+func encodeBlock(enc *jsontext.Encoder, block reflect.Value, sent any) error {
 	if err := enc.WriteToken(jsontext.BeginObject); err != nil {
 		return err
 	}
+	fields, _ := sent.(map[string]any)
 	for field, value := range block.Fields() {
 		if !field.IsExported() {
 			continue
@@ -182,7 +211,7 @@ func encodeBlock(enc *jsontext.Encoder, block reflect.Value) error {
 		if err := enc.WriteToken(jsontext.String(field.Name)); err != nil {
 			return err
 		}
-		if err := encode(enc, value, field.Tag); err != nil {
+		if err := encode(enc, value, field.Tag, fields[field.Name]); err != nil {
 			return err
 		}
 	}

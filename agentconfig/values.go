@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"reflect"
 	"regexp"
 	"strings"
 
@@ -118,4 +119,52 @@ func (s Setting) hasSameValue(other Setting) bool {
 		return false
 	}
 	return bytes.Equal(a, b)
+}
+
+// switches returns the value with "<redacted>" in place of each part that contains no boolean. It also
+// reports whether a part had been redacted already.
+func (s Setting) switches() (value any, wasRedacted bool) {
+	var redact func(value any) any
+	redact = func(value any) any {
+		hasSwitch := false
+		switch value := value.(type) {
+		case bool:
+			return value
+		case string:
+			wasRedacted = wasRedacted || value == show.Mark
+			if isTrue := strings.EqualFold(value, "true"); isTrue || strings.EqualFold(value, "false") {
+				return isTrue
+			}
+		case []any:
+			for i := range value {
+				value[i] = redact(value[i])
+				hasSwitch = hasSwitch || value[i] != show.Mark
+			}
+		case map[string]any:
+			for name := range value {
+				value[name] = redact(value[name])
+				hasSwitch = hasSwitch || value[name] != show.Mark
+			}
+		}
+		if !hasSwitch {
+			return show.Mark
+		}
+		return value
+	}
+	_ = json.Unmarshal(s.Reveal(), &value) // What cannot be decoded stays nil, and so is redacted.
+	return redact(value), wasRedacted
+}
+
+// isSameAs reports whether two settings are the same as far as neither has been redacted.
+func (s Setting) isSameAs(other Setting) bool {
+	a, isRedactedA := s.switches()
+	b, isRedactedB := other.switches()
+	_, isSwitch := a.(bool)
+	switch {
+	case isRedactedA && a == show.Mark, isRedactedB && b == show.Mark:
+		return true
+	case isRedactedA, isRedactedB, isSwitch:
+		return reflect.DeepEqual(a, b)
+	}
+	return s.hasSameValue(other)
 }

@@ -3,8 +3,10 @@ package ops
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad/agentconfig"
+	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -25,7 +28,15 @@ type savedConfig struct {
 	// tree is the same configuration as generic JSON. Unlike config, it distinguishes a setting that
 	// was deleted from the file from one that has the zero value.
 	tree map[string]any
+
+	// version is that of the file's format.
+	version int
 }
+
+// baselineVersion is the version of the format that saveBaseline writes. A file without a version has
+// version 1, which has the same text for "0s" and for a duration that is not set, and lacks the booleans
+// of plugins.
+const baselineVersion = 2
 
 var errNotInBaseline = errors.New("the server is not in the baseline")
 
@@ -48,6 +59,9 @@ func (b baseline) compare(servers []survey.Server) []agentconfig.Drift {
 			continue
 		}
 		for _, difference := range agentconfig.Diff(saved.config, server.Self.Config) {
+			if saved.version == 1 && difference.A == "" && difference.B == "0s" {
+				continue
+			}
 			// All settings of a deleted block are reported as a single difference.
 			if deleted := saved.deletedPrefix(difference.Path); deleted == difference.Path {
 				difference.A = "(not in the baseline)"
@@ -67,6 +81,34 @@ func (b baseline) compare(servers []survey.Server) []agentconfig.Drift {
 		drifts = append(drifts, newDrift(difference.Path, difference.A, difference.B, serversWith[difference]))
 	}
 	return drifts
+}
+
+// countSecrets returns for how many settings of the servers the baseline has no value, or only a part.
+func (b baseline) countSecrets(servers []survey.Server) int {
+	paths := map[string]bool{}
+	var search func(path string, value any)
+	search = func(path string, value any) {
+		switch value := value.(type) {
+		case string:
+			if strings.Contains(value, show.Mark) {
+				paths[path] = true
+			}
+		case []any:
+			for i, element := range value {
+				search(path+"/"+strconv.Itoa(i), element)
+			}
+		case map[string]any:
+			for name, member := range value {
+				search(path+"/"+name, member)
+			}
+		}
+	}
+	for _, server := range servers {
+		if server.Self != nil {
+			search("", b[server.Member.Name].tree)
+		}
+	}
+	return len(paths)
 }
 
 func newDrift(path, before, after string, servers []string) agentconfig.Drift {
@@ -126,10 +168,22 @@ func saveBaseline(path string, replace bool, cluster *survey.Cluster, out *print
 		}
 		return errors.New("no server sent its configuration, so no baseline was written")
 	}
+	if _, err := os.Stat(path); err == nil && replace && !isStandardOutput(path) {
+		var missing []string
+		for _, server := range allServers(cluster) {
+			if configs[server.Member.Name] == nil {
+				missing = append(missing, server.Member.Name)
+			}
+		}
+		if missing != nil {
+			return fmt.Errorf("%s was not replaced, because it would lack %s; start or remove each such server, or write a new file",
+				path, strings.Join(missing, ", "))
+		}
+	}
 	err := out.createFile(path, replace, func(w io.Writer) error {
 		encoder := json.NewEncoder(w)
 		encoder.SetIndent("", "  ")
-		return encoder.Encode(map[string]any{"created": time.Now().UTC(), "servers": configs})
+		return encoder.Encode(map[string]any{"created": time.Now().UTC(), "servers": configs, "version": baselineVersion})
 	})
 	if err == nil && !isStandardOutput(path) {
 		out.note("wrote the baseline to %s", path)

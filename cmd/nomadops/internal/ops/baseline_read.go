@@ -96,6 +96,10 @@ func (p *baselineParser) parse() (baseline, error) {
 	if len(servers) == 0 {
 		return nil, fmt.Errorf(`%s is not a baseline from diff -write: it has no object "servers" with their configurations`, p.path)
 	}
+	version, err := p.versionIn(top)
+	if err != nil {
+		return nil, err
+	}
 	base := baseline{}
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
 		tree, isObject := servers[name].(map[string]any)
@@ -106,9 +110,25 @@ func (p *baselineParser) parse() (baseline, error) {
 		if err != nil {
 			return nil, err
 		}
-		base[name] = savedConfig{config, tree}
+		base[name] = savedConfig{config, tree, version}
 	}
 	return base, nil
+}
+
+// versionIn returns the version of the file's format.
+func (p *baselineParser) versionIn(top map[string]any) (int, error) {
+	for name, value := range top {
+		if !strings.EqualFold(name, "version") {
+			continue
+		}
+		version, err := strconv.Atoi(fmt.Sprint(value))
+		if err != nil || version < 1 || version > baselineVersion {
+			return 0, fmt.Errorf("%s: this nomadops cannot read a baseline of version %s; use the one that has written it",
+				p.position(jsontext.Pointer("").AppendToken(name)), show.Message(fmt.Sprint(value), 20))
+		}
+		return version, nil
+	}
+	return 1, nil
 }
 
 // decodeServer decodes the configuration of one server, which the pointer at locates in the file.

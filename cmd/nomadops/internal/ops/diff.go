@@ -46,13 +46,14 @@ func (opts *diffOptions) bindFlags(f *flagSet, _ commonFlags) {
 		"`number` of servers to query at the same time")
 	f.choice(&opts.only, "only", "", []string{"views", "configuration"},
 		"compare only this `part`: views or configuration; the latter exits with 2 if\n"+
-			"a server does not respond, unless that server has left")
+			"a server does not respond, and with 1 if that server has left")
 	ignore := f.list(&opts.ignore, "ignore",
 		"leave out the settings at these `paths`, such as Datacenter or\n"+
 			"Client.Meta[rack], and all below them")
 	all := f.bool(&opts.all, "all",
 		"include the settings that usually differ between servers:\n"+perServerSettings+"\n"+
-			"and the redundancy zone, and tokens and certificates for Consul and Vault")
+			"and the redundancy zone, and tokens and certificates for Consul and Vault;\n"+
+			"-baseline leaves out only addresses, ports and TLSConfig.Checksum")
 	baseline := f.string(&opts.baselinePath, "baseline", "",
 		"compare each server with its configuration in this `file`")
 	write := f.string(&opts.writePath, "write", "",
@@ -85,6 +86,21 @@ type diffResult struct {
 	// could not be compared.
 	drifts     []agentconfig.Drift
 	uncompared int
+
+	// secrets counts the settings that could not be compared, because the baseline lacks their values.
+	secrets int
+}
+
+// outcome returns the error that decides the exit code.
+func (r diffResult) outcome(opts diffOptions) error {
+	if opts.comparesViews() {
+		return failIf(r.uncompared > 0 || len(r.drifts) > 0 || len(r.problems) > 0)
+	}
+	if r.uncompared > 0 {
+		return errNoResult
+	}
+	// The report omits a server that has left and does not respond.
+	return failIf(len(r.drifts) > 0 || len(r.cluster.Report.Servers) < len(allServers(r.cluster)))
 }
 
 func runDiff(ctx context.Context, opts diffOptions, conn *connection, out *printer) error {
@@ -121,14 +137,7 @@ func diffOnce(ctx context.Context, opts diffOptions, conn *connection, out *prin
 	} else {
 		printDiffText(out, result, opts)
 	}
-
-	if opts.comparesViews() {
-		return failIf(result.uncompared > 0 || len(result.drifts) > 0 || len(result.problems) > 0)
-	}
-	if result.uncompared > 0 {
-		return errNoResult
-	}
-	return failIf(len(result.drifts) > 0)
+	return result.outcome(opts)
 }
 
 // compareServers compares the servers with each other, or with the baseline if that is not nil.
@@ -140,6 +149,7 @@ func compareServers(cluster *survey.Cluster, base baseline, opts diffOptions) di
 	drifts, _ := report.Drifts()
 	if base != nil && opts.comparesConfigs() {
 		drifts = base.compare(report.Servers)
+		result.secrets = base.countSecrets(report.Servers)
 	}
 	result.drifts = withoutIgnored(drifts, opts)
 	for _, server := range report.Servers {

@@ -15,6 +15,10 @@ const perServerSettings = `NodeName Region BindAddr Addresses AdvertiseAddrs Por
 LogFile Files ConfigPaths TLSConfig.CertFile TLSConfig.KeyFile
 TLSConfig.Checksum Server.LogFile Client.LogFile`
 
+// changingSettings lists the settings that a server can change without a new configuration: its
+// addresses and ports, and the checksum of its certificates, which each renewal changes.
+const changingSettings = "BindAddr Addresses AdvertiseAddrs Ports TLSConfig.Checksum"
+
 // individualSetting matches the settings for which each server may have its own value, but which
 // should be set either on all servers or on none.
 var individualSetting = regexp.MustCompile(`^(Server\.RedundancyZone|` +
@@ -28,14 +32,16 @@ func isExpectedDrift(drift agentconfig.Drift) bool {
 }
 
 // withoutIgnored removes the settings that -ignore names. Without -all, it also removes the settings
-// that are expected to differ between servers.
+// that are expected to differ between servers, or from the baseline.
 func withoutIgnored(drifts []agentconfig.Drift, opts diffOptions) []agentconfig.Drift {
 	ignored := opts.ignore
-	if !opts.all {
+	switch {
+	case opts.all:
+	case opts.baselinePath != "":
+		ignored = slices.Concat(ignored, strings.Fields(changingSettings))
+	default:
 		ignored = slices.Concat(ignored, strings.Fields(perServerSettings))
-		if opts.baselinePath == "" {
-			drifts = slices.DeleteFunc(drifts, isExpectedDrift)
-		}
+		drifts = slices.DeleteFunc(drifts, isExpectedDrift)
 	}
 	return slices.DeleteFunc(drifts, func(drift agentconfig.Drift) bool {
 		return slices.ContainsFunc(ignored, func(parent string) bool { return isWithin(drift.Path, parent) })

@@ -21,9 +21,11 @@ func printDiffJSON(out *printer, result diffResult, opts diffOptions) {
 	report := result.cluster.Report
 	if opts.comparesViews() {
 		// The report has its own JSON encoding, so the time has to be spliced in as its first field.
+		// Its field ok covers neither the settings nor all problems, and is replaced.
 		object, _ := json.Marshal(report)
-		start := `{"time":"` + time.Now().Format(time.RFC3339) + `",`
-		out.printJSON(json.RawMessage(bytes.Replace(object, []byte("{"), []byte(start), 1)))
+		_, rest, _ := bytes.Cut(object, []byte(","))
+		start := fmt.Sprintf(`{"time":%q,"ok":%t,`, time.Now().Format(time.RFC3339), result.outcome(opts) == nil)
+		out.printJSON(json.RawMessage(append([]byte(start), rest...)))
 		for _, problem := range result.problems {
 			out.printJSON(map[string]string{"problem": problem})
 		}
@@ -73,6 +75,9 @@ func printDiffText(out *printer, result diffResult, opts diffOptions) {
 		differences := fmt.Sprintf("%d settings differ", len(result.drifts))
 		if len(result.drifts) == 1 {
 			differences = "1 setting differs"
+		}
+		if result.secrets > 0 {
+			differences += "; " + plural(result.secrets, "secret setting") + " could not be compared"
 		}
 		out.printText(fmt.Sprintf("%d of %s compared, %s", len(report.Servers)-result.uncompared, total, differences))
 	}

@@ -76,7 +76,7 @@ func TestHelpKeepsWarnings(t *testing.T) {
 		},
 		"diff": {
 			"needs node:read and agent:read, and is sent to every server",
-			"It holds plain settings, such as metadata and tags, as they are",
+			"Look through a baseline before you share it",
 		},
 		"join": {
 			"needs node:read and, from Nomad 2.1 on, agent:write",
