@@ -154,9 +154,9 @@ func (l *joinedLog) rememberUnfilledGap() {
 // if any.
 //
 // interrupted is true if catchUp could not finish, and the Synced event must then not be sent. That
-// happens when the caller ends its loop, in which case err is nil. It also happens when both the live
-// log and the stored log fail. err is then the live log's error, and the next call continues once the
-// live log has been reopened.
+// happens when the caller ends its loop, in which case err is nil, and when another agent responds,
+// in which case err ends that loop. It also happens when both the live log and the stored log fail.
+// err is then the live log's error, and the next call continues once the live log has been reopened.
 func (l *joinedLog) catchUp(ctx context.Context, agentNow time.Time, gaps []gap, live <-chan logItem, emit func(LogEvent) bool) (interrupted bool, err error) {
 	retryCtx, stopRetries := context.WithCancel(ctx)
 	defer stopRetries()
@@ -197,11 +197,14 @@ func (l *joinedLog) catchUp(ctx context.Context, agentNow time.Time, gaps []gap,
 }
 
 // finishCatchUp decides what happens when the stored log has ended: either Synced can be reported,
-// or interrupted is true because the context has ended or the stored log has to be read again after
-// an outage. Its results have the same meaning as those of catchUp.
+// or interrupted is true because the context has ended, another agent has responded, or the stored log
+// has to be read again after an outage. Its results have the same meaning as those of catchUp.
 func (l *joinedLog) finishCatchUp(ctx context.Context, liveEnded bool, storedErr error) (interrupted bool, err error) {
 	if ctx.Err() != nil {
 		return true, nil
+	}
+	if errors.Is(storedErr, errOtherAgent) {
+		return true, storedErr
 	}
 	if liveEnded && isTemporary(storedErr) && !l.queueIsOverdue() {
 		// Both logs have broken, so the agent has probably stopped. The live entries stay in the queue

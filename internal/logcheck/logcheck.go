@@ -1,5 +1,5 @@
-// Package logcheck lets nomadops skip the request for Self with which package nomad checks an agent
-// before it opens the log of a named server.
+// Package logcheck concerns the requests for Self that check which agent sends a log. It lets nomadops
+// skip them, and lets package watch send them to the address that a log comes from.
 package logcheck
 
 import "context"
@@ -12,3 +12,8 @@ func Skip(ctx context.Context) context.Context { return context.WithValue(ctx, s
 
 // IsSkipped reports whether ctx comes from Skip.
 func IsSkipped(ctx context.Context) bool { return ctx.Value(skipKey{}) != nil }
+
+// AgentName sends one probe to the address that a *nomad.LogStream comes from, without retries or
+// failover. It returns the name of the agent that responds, or "" if the probe fails. Package nomad
+// sets it during its initialization.
+var AgentName func(ctx context.Context, log any) string

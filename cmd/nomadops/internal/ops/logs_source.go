@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/logcheck"
 	"github.com/nomad-go/nomad/watch"
 )
 
@@ -135,6 +136,11 @@ func (s *logSource) read(ctx context.Context) error {
 		}
 		s.out.printLatest(s.name, slices.Concat(held...))
 	}()
+	if s.route.target == (nomad.Target{}) {
+		// The route has found no load balancer. Its log continues with whichever agent comes back at
+		// the address, such as a node that was set up again.
+		ctx = logcheck.Skip(ctx)
+	}
 	isFirst := true
 	for event, err := range watch.LogSince(ctx, &s.route, since, logOpts) {
 		rejected := isFirst && s.isRejection(event.Err)
