@@ -3,9 +3,12 @@ package watch
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"iter"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -80,12 +83,19 @@ const (
 	// maxOverlapDelay is how long after Synced the live log can still repeat a stored entry.
 	maxOverlapDelay = time.Minute
 
+	// maxEndDelay is how long after its stored log the live log of a node that has died can end. The
+	// server ends both at the same moment, but they arrive on different connections.
+	maxEndDelay = 250 * time.Millisecond
+
 	// maxUnfilled is how many unfilled gaps are remembered. The oldest ones are forgotten first.
 	maxUnfilled = 100
 
 	// maxFollowing is how many entries are remembered after an unfilled gap to mark where it ends.
 	maxFollowing = 100
 )
+
+// errBothLogsEnded wraps io.ErrUnexpectedEOF, so that it counts as a temporary failure.
+var errBothLogsEnded = fmt.Errorf("the node's live log ended together with its stored log, which may be incomplete: %w", io.ErrUnexpectedEOF)
 
 // read is the logReader that LogSince runs each time the live log has been opened. It fills the gaps
 // from the stored log, reports Synced, and then follows the live log until that ends.
@@ -185,6 +195,14 @@ func (l *joinedLog) catchUp(ctx context.Context, agentNow time.Time, gaps []gap,
 			}
 		case item, ok := <-stored:
 			if !ok {
+				if storedErr == nil && l.namesNode() {
+					// A server that forwards a stored log ends it without an error if the node dies.
+					// Only the end of the live log shows that.
+					liveEnded = liveEnded || l.awaitEndOfLiveLog(live)
+					if liveEnded {
+						storedErr = errBothLogsEnded
+					}
+				}
 				return l.finishCatchUp(ctx, liveEnded, storedErr)
 			}
 			l.recordMissing(storedErr)
@@ -192,6 +210,29 @@ func (l *joinedLog) catchUp(ctx context.Context, agentNow time.Time, gaps []gap,
 			if item.err == nil && !l.deliverStored(item, emit) {
 				return true, nil
 			}
+		}
+	}
+}
+
+// namesNode reports whether the target is a client agent, whose logs a server may forward.
+func (l *joinedLog) namesNode() bool { return strings.HasPrefix(l.opts.Target.String(), "node") }
+
+// awaitEndOfLiveLog queues the items of the live log for maxEndDelay, and reports whether that log has
+// ended with an error. It ignores maxQueued, because the error comes after all entries.
+func (l *joinedLog) awaitEndOfLiveLog(live <-chan logItem) bool {
+	timeout := time.After(maxEndDelay)
+	for {
+		select {
+		case item, ok := <-live:
+			if !ok {
+				return false
+			}
+			l.queue = append(l.queue, item)
+			if item.err != nil {
+				return true
+			}
+		case <-timeout:
+			return false
 		}
 	}
 }
