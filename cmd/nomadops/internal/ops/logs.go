@@ -156,6 +156,11 @@ func runLogs(ctx context.Context, opts logsOptions, conn *connection, out *print
 		}
 	})
 	logOut.merging.Wait()
+	for i, source := range sources {
+		if errs[i] == nil {
+			source.reportUnreadStoredLog()
+		}
+	}
 	logOut.flushNotes()
 
 	// An interruption is an error only if it has cut work short. That is not so once -n is reached. It

@@ -46,7 +46,12 @@ type logSource struct {
 	// old to send its stored log. It is reset if the agent comes back upgraded and fills the gap.
 	unfilledSince time.Time
 
-	inOutage bool
+	// outageErr is the reason for the current outage. It is nil unless an outage has begun and the
+	// stored log has not been read since.
+	outageErr error
+
+	// hasSynced is set once the stored log has been read, or the reason why not has been reported.
+	hasSynced bool
 }
 
 func newLogSource(opts logsOptions, r route, pattern *regexp.Regexp, out *logPrinter) *logSource {
@@ -172,7 +177,8 @@ func (s *logSource) read(ctx context.Context) error {
 		case event.Kind == watch.Outage && (rejected || !s.opts.follow):
 			return event.Err
 		case event.Kind == watch.Synced:
-			s.inOutage = false
+			s.outageErr = nil
+			s.hasSynced = true
 			s.reportGaps(event, level)
 			s.out.printLatest(s.name, slices.Concat(held...))
 			holdBack = false
@@ -182,7 +188,7 @@ func (s *logSource) read(ctx context.Context) error {
 			}
 			continue
 		case event.Kind == watch.Outage:
-			s.inOutage = true
+			s.outageErr = event.Err
 		}
 		pass(event)
 	}
@@ -255,10 +261,25 @@ func (s *logSource) storedLevel() nomad.LogLevel {
 	return nomad.LevelInfo
 }
 
+// reportUnreadStoredLog tells the operator if -n was reached before the agent's stored log was read.
+// That log may have later entries than the ones that were printed.
+func (s *logSource) reportUnreadStoredLog() {
+	if s.hasSynced || s.opts.since.IsZero() || s.out.remaining != 0 {
+		return
+	}
+	reason := "it did not arrive in time"
+	if s.outageErr != nil {
+		reason = explainBriefly(s.outageErr)
+	} else if s.route.isForwardedToServer() || s.route.hasOnlyAddress() {
+		reason = explainBriefly(s.route.directErr)
+	}
+	s.out.reportMissing(s.name, "its stored log was not read, so the latest entries may be missing: "+reason)
+}
+
 // lacksEntries reports whether the log ended with a gap that was never filled. An outage does not
 // count if all entries that -n asked for have been printed.
 func (s *logSource) lacksEntries() bool {
-	return !s.unfilledSince.IsZero() || s.inOutage && s.out.remaining != 0
+	return !s.unfilledSince.IsZero() || s.outageErr != nil && s.out.remaining != 0
 }
 
 // headTime returns when the source's next stored entry was written, on the local clock.

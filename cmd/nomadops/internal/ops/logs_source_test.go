@@ -70,3 +70,36 @@ func TestLastEntryWithUnreadableLog(t *testing.T) {
 		})
 	}
 }
+
+// TestLatestEntriesNameUnreadLog has -n reach its count with the entries of two servers, while the
+// third one has the latest entry.
+func TestLatestEntriesNameUnreadLog(t *testing.T) {
+	for name, fault := range map[string]func(*nomadtest.Agent){
+		"healthy":     nil,
+		"stopped":     (*nomadtest.Agent).Stop,
+		"frozen":      func(a *nomadtest.Agent) { a.Inject(nomadtest.Stall()) },
+		"only RPC":    func(a *nomadtest.Agent) { a.Inject(nomadtest.Reset()) },
+		"no live log": func(a *nomadtest.Agent) { a.Inject(nomadtest.Status(500, "no"), nomadtest.On("monitor")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.LogFile())
+				time.Sleep(time.Hour)
+				logInTurns(3, cluster.Agents()...)
+				if fault != nil {
+					fault(cluster.Agent("server-3"))
+				}
+				got := runAs(t, "nomadops", "logs", "-since", "5m", "-n", "2", "-grep", "entry", "-address", addresses(cluster))
+				if fault == nil {
+					assert.Zero(t, got.code, got.log)
+					assert.Equal(t, "1 2", entryNumbers(got.out))
+					return
+				}
+				require.Equal(t, "0 1", entryNumbers(got.out))
+				assert.Equal(t, 1, got.code)
+				matches(t, got.log, `^nomadops: server-3.global: its stored log was not read, .*: \S`)
+				assert.NotRegexp(t, `server-[12].global: `, got.log)
+			})
+		})
+	}
+}
