@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -60,6 +61,9 @@ type route struct {
 	// not nil, it is called before each of these retries.
 	warmUp       time.Duration
 	explainDelay func()
+
+	// hasRequestedLog is set once the live log of a server has been requested.
+	hasRequestedLog bool
 }
 
 // tryDirect switches a route to a node to the node's own address if that node responds there, and
@@ -200,7 +204,7 @@ func (r *route) Monitor(ctx context.Context, opts nomad.MonitorOptions) (*nomad.
 	}
 	opts.Target = r.target
 	log, err := retryRefused(ctx, cmp.Or(r.warmUp, acltoken.WarmUp), r.explainDelay, func() (*nomad.LogStream, error) {
-		return r.openLiveLog(ctx, opts)
+		return r.openCheckedLog(ctx, opts)
 	})
 	if errors.Is(err, nomad.ErrServerOnly) && r.directErr != nil && r.target != nomad.OnServer("leader") {
 		// A client agent cannot forward a request for a server's log. Report why the server could
@@ -209,6 +213,38 @@ func (r *route) Monitor(ctx context.Context, opts nomad.MonitorOptions) (*nomad.
 		err = r.directErr
 	}
 	return log, err
+}
+
+// openCheckedLog is like openLiveLog, but refuses a server's log if a client agent responds at the
+// address that it comes from. A load balancer can have sent the library's check to a server, and the
+// request for the log to that client agent, which sends its own log whatever the target is.
+func (r *route) openCheckedLog(ctx context.Context, opts nomad.MonitorOptions) (*nomad.LogStream, error) {
+	if !r.namesServer() {
+		return r.openLiveLog(ctx, opts)
+	}
+	client := r.client
+	address := client.CurrentAddress()
+	check := sync.OnceValue(func() error { return checkOnlyServers(ctx, client, address) })
+	if !r.hasRequestedLog {
+		// The first check runs beside the request, so that it does not delay the command. Later ones
+		// wait until the log is open, or an outage would cause a burst of probes every second.
+		r.hasRequestedLog = true
+		go check() //nolint:errcheck // The call below returns the result.
+	}
+	log, err := r.openLiveLog(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	if log.Address() == address {
+		err = check()
+	} else {
+		err = checkOnlyServers(ctx, client, log.Address())
+	}
+	if err != nil {
+		log.Close()
+		return nil, err
+	}
+	return log, nil
 }
 
 // openLiveLog checks the agent, and opens its live log.

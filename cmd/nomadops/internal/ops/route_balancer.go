@@ -15,12 +15,18 @@ import (
 
 // This file keeps a load balancer from passing one agent's data off as another's. A request that
 // Nomad can forward gets its target from directTarget. A request for a server's data that Nomad cannot
-// forward is sent only after checkNotBalanced.
+// forward is sent only after checkNotBalanced. A server's live log, which only servers can forward, is
+// read only after checkOnlyServers.
 
 const (
 	// balancerProbes is how many requests checkNotBalanced sends. A load balancer that picks one of
 	// three servers at random passes the check once in 6,561 times.
 	balancerProbes = 8
+
+	// balancerRounds is how many times checkOnlyServers sends those requests to a load balancer. If that
+	// picks one of three servers and a client agent at random, a single round misses the client agent
+	// once in 10 times, and all rounds do so once in 100,000 times.
+	balancerRounds = 5
 
 	// maxSelfSize is the library's limit for the response of Agent.Self.
 	maxSelfSize = 1 << 20
@@ -54,6 +60,49 @@ func checkNotBalanced(ctx context.Context, client *nomad.Client, want nomad.Targ
 	if slices.ContainsFunc(probeAgents(ctx, client), isOther) {
 		return errors.New("cannot be queried: another agent responds at " + client.Address() +
 			"; if that is a load balancer, give the agents' own addresses instead")
+	}
+	return nil
+}
+
+// A bothRolesError reports that a client agent responds at an address at which a server's log was
+// opened.
+type bothRolesError struct{ address string }
+
+func (e *bothRolesError) Error() string {
+	return "its log cannot be told from a client agent's, because both servers and client agents respond at " + e.address +
+		"; give the servers' own addresses, or a load balancer that has only servers"
+}
+
+// Is makes the error match nomad.ErrInvalidArgument, so that watch.LogSince does not try again. Sooner
+// or later, the probes of another attempt would miss the client agent.
+func (e *bothRolesError) Is(target error) bool { return target == nomad.ErrInvalidArgument }
+
+// checkOnlyServers returns a bothRolesError if a client agent responds at address, which must be one of
+// the addresses of client. A request that fails proves nothing, so it is ignored.
+func checkOnlyServers(ctx context.Context, client *nomad.Client, address string) error {
+	opts := []nomad.Option{nomad.WithRetries(0)}
+	if len(client.Addresses()) > 1 {
+		// The probes must not fail over, because another address may well be a client agent's.
+		opts = append(opts, nomad.WithAddress(address))
+	}
+	client, err := client.With(opts...)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, directTimeout)
+	defer cancel()
+	servers := map[string]bool{}
+	for range balancerRounds {
+		for _, self := range probeAgents(ctx, client) {
+			if self.Member.Status == nomad.StatusNone {
+				return &bothRolesError{address}
+			}
+			servers[self.Member.Name] = true
+		}
+		if len(servers) < 2 {
+			// Nothing suggests a load balancer.
+			break
+		}
 	}
 	return nil
 }
