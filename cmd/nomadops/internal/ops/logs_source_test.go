@@ -98,7 +98,7 @@ func TestLatestEntriesNameUnreadLog(t *testing.T) {
 				require.Equal(t, "0 1", entryNumbers(got.out))
 				assert.Equal(t, 1, got.code)
 				matches(t, got.log, `^nomadops: server-3.global: its stored log was not read, .*: \S`)
-				assert.NotRegexp(t, `server-[12].global: `, got.log)
+				assert.NotRegexp(t, `server-[12].global: |interrupted`, got.log)
 			})
 		})
 	}

@@ -106,7 +106,8 @@ func (r *route) tryDirect(ctx context.Context) {
 // Otherwise it only updates directErr.
 func (r *route) retryDirect(ctx context.Context) {
 	current, ok := r.findServer(ctx)
-	if !ok {
+	if !ok || ctx.Err() != nil {
+		// A search that was cut short says nothing about the server.
 		return
 	}
 	r.directErr = current.directErr
