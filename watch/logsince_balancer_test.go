@@ -2,6 +2,7 @@ package watch_test
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -106,6 +107,19 @@ func TestLogSinceWhenLoadBalancerMovesOn(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestLogSinceOfUnnamedClientAgents has client agents that only their node IDs tell apart.
+func TestLogSinceOfUnnamedClientAgents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.LogFile()).Agent("client-1")
+		var turn atomic.Int32
+		agent.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {
+			fmt.Fprintf(w, `{"config": {"Region": "global"}, "member": {"Status": "none"}, "stats": {"client": {"node_id": "id-%d"}}}`, turn.Add(1)%2)
+		}, nomadtest.On("self"))
+		_, err := eventsOfAMinute(t, agent.Client().Agent, watch.LogOptions{})
+		assert.ErrorIs(t, err, nomad.ErrInvalidArgument)
+	})
 }
 
 // TestLogSinceOfOneAgentWithoutName has agents whose Self fails or hangs, which must not keep their
