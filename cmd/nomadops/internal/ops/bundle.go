@@ -31,6 +31,9 @@ type bundleOptions struct {
 
 	// since is the zero time if no stored logs are wanted.
 	since time.Time
+
+	// hasSince is set if the operator gave -since, so that since is not just the default.
+	hasSince bool
 }
 
 func newBundleCommand(prog *program) *cli.Command {
@@ -61,6 +64,7 @@ func (opts *bundleOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.int(&opts.maxSizeMiB, "max-size", 256, 1, "the largest total size in `MiB`, before compression")
 
 	f.afterParse(func() error {
+		opts.hasSince = since.IsSet()
 		if opts.logDuration == 0 {
 			f.warnUnused("with -duration 0", level, since, service)
 		} else if opts.since.IsZero() {

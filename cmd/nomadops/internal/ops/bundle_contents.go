@@ -121,7 +121,7 @@ func (b *bundler) agentParts(r route) []*part {
 	if b.opts.since.IsZero() {
 		return parts
 	}
-	return append(parts, storedLogPart(r, b.opts.since, b.opts.service))
+	return append(parts, b.storedLogPart(r))
 }
 
 // hostPart returns the file with information about an agent's machine.
@@ -167,9 +167,9 @@ func liveLogPart(r route, level nomad.LogLevel, duration time.Duration) *part {
 	return &part{File: "monitor.log", isLog: true, fetch: fetch}
 }
 
-// storedLogPart returns the file with an agent's stored log entries since the given time. If the agent
-// no longer has the oldest of them, the file gets a note but still counts as complete.
-func storedLogPart(r route, since time.Time, service string) *part {
+// storedLogPart returns the file with an agent's stored log entries since the time of -since.
+func (b *bundler) storedLogPart(r route) *part {
+	since := b.opts.since
 	fetch := func(ctx context.Context, p *part) error {
 		agentSince, _ := r.toAgentClock(ctx, since) // After an error, the local time has to do.
 		// The clock was read from whichever agent received the request. If the route is forwarded, that
@@ -179,7 +179,7 @@ func storedLogPart(r route, since time.Time, service string) *part {
 		}
 		opts := watch.LogOptions{
 			MonitorOptions: nomad.MonitorOptions{Level: nomad.LevelTrace, Target: r.target},
-			Service:        service,
+			Service:        b.opts.service,
 		}
 		for event, err := range watch.LogSince(ctx, &r, agentSince, opts) {
 			if event.Kind == watch.Entry {
@@ -189,10 +189,16 @@ func storedLogPart(r route, since time.Time, service string) *part {
 				continue
 			}
 			// Any event other than an entry means that the stored log has ended.
-			if note := lateStartNote(event); note != "" {
+			note := lateStartNote(event)
+			mayLackEntries := errors.Is(event.Err, watch.ErrLogBeginsLater)
+			if mayLackEntries && b.opts.hasSince {
+				return errors.New(note)
+			}
+			if note != "" {
 				p.Notes = append(p.Notes, note)
 			}
-			if errors.Is(event.Err, watch.ErrLogBeginsLater) {
+			if mayLackEntries {
+				// Nobody has asked for the default period, and the agent may just be younger than it.
 				return nil
 			}
 			if err != nil {

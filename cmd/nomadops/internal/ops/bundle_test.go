@@ -301,6 +301,33 @@ func TestBundleOfARotatedLog(t *testing.T) {
 	})
 }
 
+// TestBundleBeginsAfterSince has a log that lacks a part of the period that the operator asked for.
+func TestBundleBeginsAfterSince(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const file = "server/server-1.global/monitor_export.log"
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		_, m, code := bundleOf(t, agent, "-since", "1h")
+		assert.Zero(t, code, "a server has no entries from before its first start: %v", m.Problems)
+
+		setStoredLog(agent, "2000-01-01T00:00:00.000Z [INFO]  nomad: first\n")
+		files, m, code := bundleOf(t, agent, "-since", "1h")
+		assert.Equal(t, 1, code)
+		assert.False(t, m.Complete)
+		assert.Contains(t, files[file], "first")
+		matches(t, partOf(t, m, file).Error, `^its stored log begins at \S+, and earlier entries may have been removed$`)
+		assert.Empty(t, m.Notes, "one problem is reported once")
+
+		_, m, code = bundleOf(t, agent, "-since", "5s")
+		assert.Zero(t, code, m.Problems)
+	})
+}
+
+// setStoredLog makes an agent send the given text as its stored log.
+func setStoredLog(agent *nomadtest.Agent, text string) {
+	frame := `{"Data":"` + base64.StdEncoding.EncodeToString([]byte(text)) + `"}`
+	agent.Inject(nomadtest.Status(200, frame), nomadtest.On("monitor/export"))
+}
+
 // TestRefusedParts has a token that is no management token, and then one that may not read jobs.
 func TestRefusedParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
