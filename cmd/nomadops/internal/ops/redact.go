@@ -71,11 +71,17 @@ var (
 
 	// secretField matches the name of a secret together with its value, as in token=…, args=["…"],
 	// password = "…", "secret_id":"…" and {Password:…}.
-	secretField = regexp.MustCompile(`(` + secretNames + `(?:=| = |\\*["']\s*:\s*|:))(` + quoted + `|` + escaped + `|'[^']*'|\[(?:` + quoted + `|[^\]"])*\]|[^\s,;&}\]]+)`)
+	secretField = regexp.MustCompile(`(` + secretNames + `(?:=|[ \t]+=+[ \t]*|\\*["']\s*:\s*|:))(` + quoted + `|` + escaped + `|'[^']*'|\[(?:` + quoted + `|[^\]"])*\]|[^\s,;&}\]]+)`)
 
 	// secretAssignment matches the name of a secret, an equals sign, and everything up to the next
 	// white space. Unlike secretField, it does not stop at punctuation, which a password can contain.
 	secretAssignment = regexp.MustCompile(`(` + secretNames + `=)(\S+)`)
+
+	// spacedAssignment is like secretAssignment, for an equals sign with a space on either side.
+	spacedAssignment = regexp.MustCompile(`(` + secretNames + `(?:[ \t]+=+[ \t]*|=[ \t]+))(` + quoted + `|` + escaped + `|'[^']*'|\S+)`)
+
+	// nextField matches a word that begins a field, unlike a value in Base64 that ends with padding.
+	nextField = regexp.MustCompile(`^[\w.@-]+=[^=]`)
 
 	// urlQuery matches a word that contains a question mark, which may be a URL with a query.
 	urlQuery = regexp.MustCompile(`([^\s"'=?]*)\?((?:[^\s"'\\]|\\[^"])+)`)
@@ -173,7 +179,7 @@ func (r redactor) text(text string) string {
 	text = redactExecCommands(text)
 	text = redactForms(lateForms, text, lower)
 	if hasSecretName {
-		text = redactAssignments(text)
+		text = redactAssignments(redactSpacedAssignments(text))
 	}
 	return text
 }
@@ -193,6 +199,23 @@ func redactFields(text string) string {
 	return replaceSubmatches(secretField, text, func(match []string) string {
 		isSourceLine := strings.HasSuffix(match[1], ".go:")
 		if isSourceLine || isHarmless(strings.Trim(match[2], `"'\`)) {
+			return match[0]
+		}
+		return match[1] + show.Mark
+	})
+}
+
+// redactSpacedAssignments hides a value as in "password= ab", and what redactFields has left of one as
+// in "password = ab&cd".
+func redactSpacedAssignments(text string) string {
+	if !containsAny(text, []string{" =", "= ", "\t=", "=\t"}) {
+		return text
+	}
+	return replaceSubmatches(spacedAssignment, text, func(match []string) string {
+		value := strings.Trim(match[2], `"'\,;}]`)
+		// A log can have a field with an empty value, as in "token= count=1".
+		isEmpty := nextField.MatchString(match[2])
+		if isEmpty || value == show.Mark || isHarmless(value) {
 			return match[0]
 		}
 		return match[1] + show.Mark
@@ -265,8 +288,20 @@ func (r redactor) value(name, value string) string {
 	return r.text(value)
 }
 
-// json redacts and indents a JSON document. Metadata and environment variables can contain anything,
-// so only their names are kept.
+// metricLabels lists the labels that Nomad and its libraries give to metrics. Any other label can be
+// the metadata of a job, which include_alloc_metadata_in_metrics adds.
+var metricLabels = strings.Fields(`alloc_id cpu datacenter device disk dispatch_id eval_id eval_type followup_eval_id
+	hook_name host identity job namespace node_class node_id node_pool node_scheduling_eligibility node_state
+	node_status op parent_id peer_id periodic_id quota_name region rpcType task task_group triggered_by`)
+
+// isUserDefined reports whether the member name of the object outer is metadata, an environment
+// variable, or a label that is not Nomad's own.
+func isUserDefined(outer, name string) bool {
+	return outer == "Meta" || outer == "Env" || outer == "Labels" && !slices.Contains(metricLabels, name)
+}
+
+// json redacts and indents a JSON document. Metadata, environment variables and labels can contain
+// anything, so only their names are kept.
 func (r redactor) json(document []byte) ([]byte, error) {
 	var b bytes.Buffer
 	options := []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
@@ -294,8 +329,10 @@ func (r redactor) json(document []byte) ([]byte, error) {
 		case kind == '{' && length%2 == 0:
 			*name = token.String()
 			token = jsontext.String(r.text(*name))
-		case (outer == "Meta" || outer == "Env") && !isHarmless(token.String()):
+		case isUserDefined(outer, *name) && !isHarmless(token.String()):
 			token = jsontext.String(show.Mark)
+		case slices.Contains(names, "TaskStates"):
+			token = jsontext.String(r.taskValue(*name, token.String()))
 		default:
 			token = jsontext.String(r.value(*name, token.String()))
 		}

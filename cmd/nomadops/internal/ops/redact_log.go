@@ -34,7 +34,16 @@ var (
 type multilineState struct {
 	inField, inKey bool
 	split          splitState
+
+	// inTask is set in an entry about a task, and inTaskError once that entry has begun an error about
+	// an artifact or a template.
+	inTask, inTaskError bool
 }
+
+// beginsEntry reports whether a line certainly begins an entry. A level alone does not show that: a
+// line of a script can look like it has one, and an agent's warning about dropped entries, which has
+// no time either, can arrive in the middle of an entry.
+func beginsEntry(e nomad.LogEntry) bool { return e.Level != "" && !e.Time.IsZero() }
 
 // entry redacts a log entry. The caller must pass the same state for all entries of one log.
 func (r redactor) entry(e nomad.LogEntry, state *multilineState) nomad.LogEntry {
@@ -53,19 +62,30 @@ func (r redactor) entry(e nomad.LogEntry, state *multilineState) nomad.LogEntry 
 // unsplitEntry is like entry, but assumes that journald has not split the line.
 func (r redactor) unsplitEntry(e nomad.LogEntry, state *multilineState) nomad.LogEntry {
 	line := e.Message
-	if e.Level != "" {
-		state.inField = false
-		state.inKey = false
+	if beginsEntry(e) {
+		*state = multilineState{split: state.split}
+	}
+	// Syslog's copy of an entry is not parsed, so its module is a part of the line.
+	if containsAny(e.Module, taskModules) || containsAny(line, taskModules) {
+		state.inTask = true
 	}
 	if state.inField && continuedValue.MatchString(line) {
 		e.Message = r.text(continuedValue.FindString(line)) + " " + show.Mark
 		return e
 	}
-	e.Message = r.text(line)
+	redactValue := r.value
+	if state.inTask {
+		redactValue = r.taskValue
+		e.Message = r.taskText(line, state.inTaskError)
+		state.inTaskError = state.inTaskError || e.Level == "" && quotingError.MatchString(line)
+	} else {
+		e.Message = r.text(line)
+	}
 	if state.inKey {
 		e.Message = show.Mark
 	}
-	beginsSecretField := strings.HasSuffix(line, "=") && secretName.MatchString(line[:len(line)-1])
+	field, beginsField := strings.CutSuffix(line, "=")
+	beginsSecretField := beginsField && (secretName.MatchString(field) || state.inTask && sourceName.MatchString(field))
 	beginsCommand := e.Level == "" && continuedValue.MatchString(line) && execPrefix.MatchString(line)
 	if beginsSecretField || beginsCommand || scriptArguments.MatchString(line) {
 		state.inField = true
@@ -81,9 +101,9 @@ func (r redactor) unsplitEntry(e nomad.LogEntry, state *multilineState) nomad.Lo
 	for name, value := range e.Fields {
 		switch value := value.(type) {
 		case string:
-			e.Fields[name] = r.value(name, value)
+			e.Fields[name] = redactValue(name, value)
 		case json.RawMessage:
-			e.Fields[name] = json.RawMessage(r.value(name, string(value)))
+			e.Fields[name] = json.RawMessage(redactValue(name, string(value)))
 		case json.Number:
 			e.Fields[name] = r.value(name, value.String())
 		}
@@ -108,7 +128,7 @@ func (s *splitState) advance(e nomad.LogEntry, hasSecret bool) (hide bool) {
 	isFull := isFullPiece(e.Message)
 	beginsJSON := isFull && strings.Contains(e.Message, `]: {"@`)
 	switch {
-	case e.Level != "":
+	case beginsEntry(e):
 		// inJSON stays set, because syslog's copies of other entries can come between the pieces, and
 		// in JSON format they have a level.
 		s.inText = false
