@@ -77,7 +77,9 @@ func (b *bundler) collect(ctx context.Context, m *manifest) error {
 	checks.Wait()
 
 	for i, r := range routes {
-		m.Agents = append(m.Agents, b.agentSection(r, hangErrs[i]))
+		requests := b.newRequestLog(r.name)
+		defer requests.close()
+		m.Agents = append(m.Agents, b.agentSection(r, requests, hangErrs[i]))
 		if r.directErr != nil {
 			m.Direct = false
 		}
@@ -121,13 +123,13 @@ func (b *bundler) selectAgents(ctx context.Context) ([]route, error) {
 
 // agentSection returns the manifest's section for one agent. If hangErr is not nil, all of the agent's
 // files fail at once with that error, instead of each waiting for the whole timeout.
-func (b *bundler) agentSection(r route, hangErr error) *bundleAgent {
+func (b *bundler) agentSection(r route, requests *requestLog, hangErr error) *bundleAgent {
 	agent := &bundleAgent{
 		Name:      r.name,
 		Status:    r.status,
 		Address:   r.client.Address(),
 		Folder:    path.Join(string(r.role), safeFileName(r.name)),
-		Parts:     setRegion(r.region, b.agentParts(r)),
+		Parts:     setRegion(r.region, b.agentParts(r, requests)),
 		directErr: r.directErr,
 		hung:      hangErr != nil,
 	}

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -86,20 +87,33 @@ func raftPart(client *nomad.Client, folder string) *part {
 // forward the requests for them.
 func directParts(client *nomad.Client) []*part {
 	health := func(ctx context.Context) (*nomad.Health, error) { return client.Agent.Health(ctx) }
+	metrics := func(ctx context.Context) (json.RawMessage, error) {
+		var response json.RawMessage
+		_, err := client.Do(ctx, &nomad.Request{Path: "/v1/metrics"}, &response)
+		return response, err
+	}
 	return []*part{
-		jsonPart("agent-self.json", client.Agent.Self),
-		jsonPart("agent-health.json", health),
-		jsonPart("schedulers.json", client.Agent.Schedulers),
-		endpointPart("metrics.json", client, "/v1/metrics", ""),
+		setEndpoint("/v1/agent/self", jsonPart("agent-self.json", client.Agent.Self)),
+		setEndpoint("/v1/agent/health", jsonPart("agent-health.json", health)),
+		setEndpoint("/v1/agent/schedulers", jsonPart("schedulers.json", client.Agent.Schedulers)),
+		setEndpoint("/v1/metrics", jsonPart("metrics.json", metrics)),
 	}
 }
 
+func setEndpoint(path string, p *part) *part {
+	p.endpoint = path
+	return p
+}
+
 // agentParts returns the files that a bundle contains for one agent.
-func (b *bundler) agentParts(r route) []*part {
+func (b *bundler) agentParts(r route, requests *requestLog) []*part {
 	var parts []*part
-	if r.directErr == nil {
+	switch {
+	case requests.isNeeded(&r):
+		parts = requests.confirmedParts(r)
+	case r.directErr == nil:
 		parts = directParts(r.client)
-	} else {
+	default:
 		// One failing placeholder stands for all the files that need a direct connection.
 		fail := func(context.Context, *part) error { return r.directErr }
 		parts = []*part{{File: "agent-self.json", fetch: fail}}
@@ -121,7 +135,7 @@ func (b *bundler) agentParts(r route) []*part {
 	if b.opts.since.IsZero() {
 		return parts
 	}
-	return append(parts, b.storedLogPart(r))
+	return append(parts, b.storedLogPart(r, requests))
 }
 
 // hostPart returns the file with information about an agent's machine.
@@ -168,45 +182,52 @@ func liveLogPart(r route, level nomad.LogLevel, duration time.Duration) *part {
 }
 
 // storedLogPart returns the file with an agent's stored log entries since the time of -since.
-func (b *bundler) storedLogPart(r route) *part {
-	since := b.opts.since
+func (b *bundler) storedLogPart(r route, requests *requestLog) *part {
 	fetch := func(ctx context.Context, p *part) error {
-		agentSince, _ := r.toAgentClock(ctx, since) // After an error, the local time has to do.
-		// The clock was read from whichever agent received the request. If the route is forwarded, that
-		// is another agent, so the offset is only reported for an agent that has responded itself.
-		if note := clockNote(agentSince.Sub(since)); note != "" && r.self != nil {
-			p.Notes = append(p.Notes, note)
-		}
-		opts := watch.LogOptions{
-			MonitorOptions: nomad.MonitorOptions{Level: nomad.LevelTrace, Target: r.target},
-			Service:        b.opts.service,
-		}
-		for event, err := range watch.LogSince(ctx, &r, agentSince, opts) {
-			if event.Kind == watch.Entry {
-				if err := p.addEntry(event.Entry); err != nil {
-					return err
-				}
-				continue
-			}
-			// Any event other than an entry means that the stored log has ended.
-			note := lateStartNote(event)
-			mayLackEntries := errors.Is(event.Err, watch.ErrLogBeginsLater)
-			if mayLackEntries && b.opts.hasSince {
-				return errors.New(note)
-			}
-			if note != "" {
-				p.Notes = append(p.Notes, note)
-			}
-			if mayLackEntries {
-				// Nobody has asked for the default period, and the agent may just be younger than it.
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			return event.Err
-		}
-		return nil
+		marking := &markingRoute{route: &r, requestLog: requests}
+		err := b.addStoredLog(ctx, marking, p)
+		return requests.confirm(ctx, &r, p, err, marking.answered...)
 	}
 	return &part{File: "monitor_export.log", isLog: true, fetch: fetch}
+}
+
+// addStoredLog appends an agent's stored log entries to a part.
+func (b *bundler) addStoredLog(ctx context.Context, r *markingRoute, p *part) error {
+	since := b.opts.since
+	agentSince, _ := r.toAgentClock(ctx, since) // After an error, the local time has to do.
+	// The clock was read from whichever agent received the request. If the route is forwarded, that
+	// is another agent, so the offset is only reported for an agent that has responded itself.
+	if note := clockNote(agentSince.Sub(since)); note != "" && r.self != nil {
+		p.Notes = append(p.Notes, note)
+	}
+	opts := watch.LogOptions{
+		MonitorOptions: nomad.MonitorOptions{Level: nomad.LevelTrace, Target: r.target},
+		Service:        b.opts.service,
+	}
+	for event, err := range watch.LogSince(ctx, r, agentSince, opts) {
+		if event.Kind == watch.Entry {
+			if err := p.addEntry(event.Entry); err != nil {
+				return err
+			}
+			continue
+		}
+		// Any event other than an entry means that the stored log has ended.
+		note := lateStartNote(event)
+		mayLackEntries := errors.Is(event.Err, watch.ErrLogBeginsLater)
+		if mayLackEntries && b.opts.hasSince {
+			return errors.New(note)
+		}
+		if note != "" {
+			p.Notes = append(p.Notes, note)
+		}
+		if mayLackEntries {
+			// Nobody has asked for the default period, and the agent may just be younger than it.
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return event.Err
+	}
+	return nil
 }

@@ -36,6 +36,9 @@ type part struct {
 	// about the cluster as a whole.
 	region string
 
+	// endpoint is the path that the file is requested from. It is only set by directParts.
+	endpoint string
+
 	isLog bool
 
 	// denied is set if Error is due to a missing permission.
@@ -61,6 +64,13 @@ func (p *part) add(data []byte) error {
 	}
 	p.content.Write(data)
 	return nil
+}
+
+// discard removes the content, and the notes about it.
+func (p *part) discard() {
+	p.bytesLeft.Add(int64(p.content.Len()))
+	p.content.Reset()
+	p.Notes = nil
 }
 
 // addJSON encodes a value as JSON, redacts it, and appends it to the content.

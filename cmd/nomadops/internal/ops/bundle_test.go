@@ -31,8 +31,19 @@ import (
 // bundleOf runs the subcommand and returns the files of the archive without its folder.
 func bundleOf(t *testing.T, agent *nomadtest.Agent, args ...string) (files map[string]string, m manifest, code int) {
 	t.Helper()
+	return readBundle(t, func(args ...string) result { return run(t, agent, args...) }, args)
+}
+
+// bundleAt is like bundleOf, for arguments that include the address.
+func bundleAt(t *testing.T, args ...string) (files map[string]string, m manifest, code int) {
+	t.Helper()
+	return readBundle(t, func(args ...string) result { return runAs(t, "nomadops", args...) }, args)
+}
+
+func readBundle(t *testing.T, run func(...string) result, args []string) (files map[string]string, m manifest, code int) {
+	t.Helper()
 	out := filepath.Join(t.TempDir(), "bundle.tar.gz")
-	got := run(t, agent, append([]string{"bundle", "-o", out, "-json", "-duration", "5s", "-pprof-duration", "0"}, args...)...)
+	got := run(append([]string{"bundle", "-o", out, "-json", "-duration", "5s", "-pprof-duration", "0"}, args...)...)
 	require.Less(t, got.code, 2, got.log)
 	require.NoError(t, json.Unmarshal([]byte(got.out), &m))
 	left, err := os.ReadDir(filepath.Dir(out))
