@@ -102,3 +102,19 @@ func TestBundleAtAServersOwnAddress(t *testing.T) {
 		}
 	})
 }
+
+// TestBundleWithAnotherServersSelf has a load balancer at which one server lists the members, and
+// another one handles every other request.
+func TestBundleWithAnotherServersSelf(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.LogFile(), nomadtest.Debug())
+		other := cluster.Agent("server-2")
+		flags := serveBalancer(t, byPath(other, "/members", cluster.Agent("server-1")))
+		time.AfterFunc(3*time.Second, func() { logNames(cluster) })
+		files, _, code := bundleAt(t, append(flags, "-server-id", "server-1")...)
+		assert.Equal(t, 1, code)
+		assert.NotContains(t, files, "server/server-1.global/agent-self.json")
+		assert.Contains(t, files["server/server-1.global/monitor.log"], "this is server-1")
+		assert.NotContains(t, profiledServers(other), "server-2.global")
+	})
+}
