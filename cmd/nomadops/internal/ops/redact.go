@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -43,9 +42,8 @@ const taskFields = "driver_cfg command args labels"
 // The value of a field is treated as a secret if the field's name contains one of secretWords, or ends
 // with one of secretSuffixes. secretNames is the regular expression for both rules.
 var (
-	secretWords = strings.Fields(`token secret password passwd passphrase credential encrypt apikey api_key api-key accesskey access_key access-key
-		privatekey private_key private-key sshkey ssh_key ssh-key`)
-	secretSuffixes = strings.Fields(taskFields + " env auth authorization pass pwd leaderacl")
+	secretWords    = show.SecretWords
+	secretSuffixes = append(strings.Fields(taskFields+" env leaderacl"), show.SecretSuffixes...)
 	secretNames    = `(?i:(?:` + strings.Join(secretWords, "|") + `)[\w.-]*|(?:\b|_)(?:` + strings.Join(secretSuffixes, "|") + `)|(?-i:Auth|Authorization|Pass|Pwd))`
 )
 
@@ -198,7 +196,7 @@ func redactForms(forms []secretForm, text, lower string) string {
 func redactFields(text string) string {
 	return replaceSubmatches(secretField, text, func(match []string) string {
 		isSourceLine := strings.HasSuffix(match[1], ".go:")
-		if isSourceLine || isHarmless(strings.Trim(match[2], `"'\`)) {
+		if isSourceLine || show.IsHarmless(strings.Trim(match[2], `"'\`)) {
 			return match[0]
 		}
 		return match[1] + show.Mark
@@ -215,7 +213,7 @@ func redactSpacedAssignments(text string) string {
 		value := strings.Trim(match[2], `"'\,;}]`)
 		// A log can have a field with an empty value, as in "token= count=1".
 		isEmpty := nextField.MatchString(match[2])
-		if isEmpty || value == show.Mark || isHarmless(value) {
+		if isEmpty || value == show.Mark || show.IsHarmless(value) {
 			return match[0]
 		}
 		return match[1] + show.Mark
@@ -233,7 +231,7 @@ func redactAssignments(text string) string {
 		}
 		words[i] = replaceSubmatches(secretAssignment, word, func(match []string) string {
 			value := strings.Trim(match[2], `"'\`)
-			if value == show.Mark || isHarmless(value) {
+			if value == show.Mark || show.IsHarmless(value) {
 				return match[0]
 			}
 			return match[1] + show.Mark
@@ -273,16 +271,9 @@ func replaceSubmatches(pattern *regexp.Regexp, text string, by func(match []stri
 	return b.String() + text[end:]
 }
 
-// isHarmless reports whether a value is empty, a boolean or a duration, and so cannot be a secret.
-// Settings such as encrypted and ACLTokenGCThreshold have these values despite their names.
-func isHarmless(value string) bool {
-	_, err := time.ParseDuration(value)
-	return err == nil || value == "" || value == "true" || value == "false"
-}
-
 // value redacts the value of a field: entirely if the name suggests a secret, and otherwise like text.
 func (r redactor) value(name, value string) string {
-	if mayHaveSecretName(strings.ToLower(name)) && secretName.MatchString(name) && !isHarmless(value) {
+	if mayHaveSecretName(strings.ToLower(name)) && secretName.MatchString(name) && !show.IsHarmless(value) {
 		return show.Mark
 	}
 	return r.text(value)
@@ -329,7 +320,7 @@ func (r redactor) json(document []byte) ([]byte, error) {
 		case kind == '{' && length%2 == 0:
 			*name = token.String()
 			token = jsontext.String(r.text(*name))
-		case isUserDefined(outer, *name) && !isHarmless(token.String()):
+		case isUserDefined(outer, *name) && !show.IsHarmless(token.String()):
 			token = jsontext.String(show.Mark)
 		case slices.Contains(names, "TaskStates"):
 			token = jsontext.String(r.taskValue(*name, token.String()))

@@ -225,12 +225,16 @@ func (r *route) openCheckedLog(ctx context.Context, opts nomad.MonitorOptions) (
 	}
 	client := r.client
 	address := client.CurrentAddress()
-	check := sync.OnceValue(func() error { return checkOnlyServers(ctx, client, address) })
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	checkCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	check := sync.OnceValue(func() error { return checkOnlyServers(checkCtx, client, address) })
 	if !r.hasRequestedLog {
 		// The first check runs beside the request, so that it does not delay the command. Later ones
 		// wait until the log is open, or an outage would cause a burst of probes every second.
 		r.hasRequestedLog = true
-		go check() //nolint:errcheck // The call below returns the result.
+		checking.Go(func() { _ = check() }) // The call below returns the result.
 	}
 	log, err := r.openLiveLog(ctx, opts)
 	if err != nil {
