@@ -273,7 +273,7 @@ func hasOtherResponse(notChecked error) bool {
 // isAtConnectionLimit reports whether a server that has seemed to hang refuses requests with 429. The
 // error of a look does not say so.
 func (r *removal) isAtConnectionLimit(ctx context.Context, server survey.RegionServer) bool {
-	anonymous, err := reach.NewAnonymous(r.client, nomad.RoleServer, server.Member.Region(), nomad.WithAddress(server.Address), nomad.WithRetries(0))
+	anonymous, err := reach.NewVerifier(r.client, nomad.RoleServer, server.Member.Region(), nomad.WithAddress(server.Address), nomad.WithRetries(0))
 	if err != nil {
 		return false
 	}

@@ -355,7 +355,7 @@ func TestAfterRestart(t *testing.T) {
 	assert.Equal(t, "http://10.0.0.2:4646", report.Servers[1].Address)
 	require.Len(t, report.Disagreements, 1, "none about c, which has left")
 	assert.Equal(t, "b.global", report.Disagreements[0].Name)
-	assert.EqualValues(t, 7+3, sent.Load(), "three requests are for c")
+	assert.EqualValues(t, 7+2, sent.Load(), "two requests show that another agent has the address of c")
 }
 
 // TestListedTwice has an agent list one server with two regions, and another one between them.
@@ -379,7 +379,7 @@ func TestListedTwice(t *testing.T) {
 	assert.Equal(t, "b.global", report.Members[1].Name)
 	require.Len(t, report.Servers, 1)
 	assert.True(t, report.Servers[0].OK())
-	assert.EqualValues(t, 2, called.Load(), "a is asked once, and so is b")
+	assert.EqualValues(t, 1, called.Load())
 	assert.Empty(t, report.Disagreements)
 }
 

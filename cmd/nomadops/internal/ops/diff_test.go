@@ -266,7 +266,7 @@ func TestConfigurationOfServerThatHasLeft(t *testing.T) {
 		assert.Equal(t, result{}, runAs(t, "nomadops", args...))
 		cluster.Agent("server-3").Leave()
 		const note = "nomadops: server-3.global has left, and its configuration was not compared\n"
-		assert.Equal(t, result{0, "", note}, runAs(t, "nomadops", args...))
-		assert.Contains(t, runAs(t, "nomadops", "diff", "-h").out, "does not respond, unless that server has left")
+		assert.Equal(t, result{1, "", note}, runAs(t, "nomadops", args...))
+		assert.Contains(t, runAs(t, "nomadops", "diff", "-h").out, "and with 1 if that server has left")
 	})
 }

@@ -383,7 +383,7 @@ var commandLines = []struct {
 	{"logs -demo -n 3", 0, `^server-\d\.\w+ +\S+ \[(INFO|WARN|ERROR)\] +nomad\.\w+: .+: count=\d+ server=server-`, "following"},
 	{"logs -demo -n 1 -log-level error -json", 0, `"agent":"server-\d\.\w+".*"level":"error","module":"nomad\.raft"`, ""},
 	{"logs -demo -n 1 -log-level warn -color always", 0, "\x1b\\[3[13]m.*\x1b\\[0m", ""},
-	{"logs -demo -since 1h -grep TTL -n 2", 0, `\[WARN\]  nomad\.raft: node TTL expired`, "when it was first started"},
+	{"logs -demo -since 1h -grep TTL -n 2", 1, `\[WARN\]  nomad\.raft: node TTL expired`, `(?s)when it was first started.*server-3.global: its stored log was not read`},
 	{"logs -self -demo -n 1", 0, `^\S+ \[(INFO|WARN|ERROR)\] +nomad\.`, `^nomadops: following server-\d\.global$`},
 	{"logs -log-level loud", 2, "", `"loud" for flag -log-level: .*want trace`},
 	{"logs -follow=false", 2, "", "-follow=false requires -since"},
