@@ -198,7 +198,7 @@ func TestSettingsAreComparedAsJSON(t *testing.T) {
 				a := configWith(t, "1.11.3", test.a)
 				b := configWith(t, version, test.b)
 				assert.Equal(t, test.differs, slices.ContainsFunc(Diff(a, b), func(d Difference) bool { return d.Path == path }))
-				assert.NotRegexp(t, `"[axy]\\?"|900`, fmt.Sprint(Diff(a, b)), "only booleans are shown")
+				assert.NotRegexp(t, `"[xy]\\?"|900`, fmt.Sprint(Diff(a, b)), "only names and booleans are shown")
 				drifts := Drifts(map[string]*Config{"a": a, "b": b})
 				assert.Equal(t, test.differs, slices.ContainsFunc(drifts, func(d Drift) bool { return d.Path == path }))
 				assert.Equal(t, test.b, string(b.Plugins[0].Config["gc"].Reveal()))

@@ -3,7 +3,6 @@ package agentconfig
 import (
 	"reflect"
 	"regexp"
-	"strings"
 
 	"github.com/nomad-go/nomad/internal/show"
 )
@@ -16,15 +15,16 @@ type freeText struct {
 }
 
 var (
-	secretNames = `(?i:(?:` + strings.Join(show.SecretWords, "|") + `|basicauth)[\w.-]*|(?:\b|_)(?:` + strings.Join(show.SecretSuffixes, "|") + `))`
+	secretNames = show.SecretNames(append([]string{`basicauth\.users`}, show.SecretSuffixes...))
 	secretName  = regexp.MustCompile(secretNames + `$`)
 
-	// namedSecret matches the first secret in a text such as api_key:abc or "provider=aws token=abc".
-	namedSecret = regexp.MustCompile(`(?s)` + secretNames + `["']?\s*[:=]\s*(.*)`)
+	// namedSecret matches the first secret in a text such as api_key:abc, "provider=aws token=abc" or
+	// "-v -password abc".
+	namedSecret = regexp.MustCompile(`(?s)(?:` + secretNames + `["']?\s*[:=]\s*|(?:^|\s)-[\w-]*` + secretNames + `\s+|\bBearer\s+)(.*)`)
 
 	// secretForm matches a login, a URL with a user or a query, a command of go-netaddrs, a JSON Web Token,
 	// a token of Vault, and a private key.
-	secretForm = regexp.MustCompile(`\S:[^\s:]\S*@|://\S*[@?]|^\s*exec=|\beyJ[\w-]+\.[\w-]+\.|\bhv[sbr]\.[\w-]{20}|PRIVATE KEY-----`)
+	secretForm = regexp.MustCompile(`\S:[^\s:].*\S@|\S:[^\s:]@|://\S*[@?]|^\s*exec=|\beyJ[\w-]+\.[\w-]+\.|\bhv[sbr]\.[\w-]{20}|PRIVATE KEY-----`)
 
 	// hostAndPort matches an address such as secrets.internal:4647, which only looks like a named secret.
 	hostAndPort = regexp.MustCompile(`^[\w-]+(\.[\w-]+)+:\d{1,5}$`)

@@ -23,6 +23,7 @@ func TestDifferencesThatABaselineKeeps(t *testing.T) {
 		{`{"LogRotateDuration":%s}`, `"0h"`, `"24h"`, `LogRotateDuration: "0s" -> "24h0m0s"`},
 		{`{"Plugins":[{"Name":"p","Config":{"enabled":%s}}]}`, `true`, `false`, `Plugins[0].Config[enabled]: "true" -> "false"`},
 		{`{"Plugins":[{"Name":"p","Config":{"v":[{"on":%s,"label":"hunter2"}]}}]}`, `true`, `false`, `Plugins[0].Config[v]: `},
+		{`{"Plugins":[{"Name":"p","Config":{"v":[{%s"label":"hunter2"}]}}]}`, ``, `"enabled":true,`, `Plugins[0].Config[v]: `},
 		{`{"Telemetry":{"DataDogTags":["api_key:hunter2",%s]}}`, `"env:prod"`, `"env:test"`, `Telemetry.DataDogTags: `},
 	} {
 		a, b := configFrom(t, fmt.Sprintf(test.format, test.a)), configFrom(t, fmt.Sprintf(test.format, test.b))
@@ -39,6 +40,12 @@ func TestDifferencesThatABaselineKeeps(t *testing.T) {
 func TestSecretsInFreeText(t *testing.T) {
 	for _, text := range []string{
 		`{"Client":{"Meta":{"db_password":"XX1"}}}`,
+		`{"Client":{"Meta":{"dbPass":"XX1"}}}`,
+		`{"Client":{"Meta":{"registryAuth":"XX1"}}}`,
+		`{"Client":{"Meta":{"header":"Bearer XX1"}}}`,
+		`{"Client":{"Meta":{"flags":"-v --password XX1"}}}`,
+		`{"Client":{"Meta":{"flags":"-dbPass=XX1"}}}`,
+		`{"Client":{"Meta":{"dsn":"ops:XX1 b@db"}}}`,
 		`{"Client":{"Meta":{"mirror":"http://ops:XX1@host"}}}`,
 		`{"Client":{"Meta":{"hook":"https://host/?key=XX1"}}}`,
 		`{"Client":{"Meta":{"options":"{\"token\": \"XX1\"}"}}}`,

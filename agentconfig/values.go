@@ -121,8 +121,8 @@ func (s Setting) hasSameValue(other Setting) bool {
 	return bytes.Equal(a, b)
 }
 
-// switches returns the value with "<redacted>" in place of each part that contains no boolean. It also
-// reports whether a part had been redacted already.
+// switches returns the value with "<redacted>" in place of each part that is no boolean and
+// contains no block. It also reports whether a part had been redacted already.
 func (s Setting) switches() (value any, wasRedacted bool) {
 	var redact func(value any) any
 	redact = func(value any) any {
@@ -143,8 +143,8 @@ func (s Setting) switches() (value any, wasRedacted bool) {
 		case map[string]any:
 			for name := range value {
 				value[name] = redact(value[name])
-				hasSwitch = hasSwitch || value[name] != show.Mark
 			}
+			return value // Its names show when a boolean is added.
 		}
 		if !hasSwitch {
 			return show.Mark

@@ -13,6 +13,12 @@ var (
 	SecretSuffixes = strings.Fields("auth authorization pass pwd")
 )
 
+// SecretNames returns a regular expression for the end of a name that contains one of SecretWords, or
+// whose last word is one of the suffixes.
+func SecretNames(suffixes []string) string {
+	return `(?i:(?:` + strings.Join(SecretWords, "|") + `)[\w.-]*|(?:\b|_)(?:` + strings.Join(suffixes, "|") + `)|(?-i:Auth|Authorization|Pass|Pwd))`
+}
+
 // IsHarmless reports whether a value is empty, a boolean or a duration, and so cannot be a secret.
 // Settings such as encrypted and ACLTokenGCThreshold have these values despite their names.
 func IsHarmless(value string) bool {

@@ -44,7 +44,7 @@ const taskFields = "driver_cfg command args labels"
 var (
 	secretWords    = show.SecretWords
 	secretSuffixes = append(strings.Fields(taskFields+" env leaderacl"), show.SecretSuffixes...)
-	secretNames    = `(?i:(?:` + strings.Join(secretWords, "|") + `)[\w.-]*|(?:\b|_)(?:` + strings.Join(secretSuffixes, "|") + `)|(?-i:Auth|Authorization|Pass|Pwd))`
+	secretNames    = show.SecretNames(secretSuffixes)
 )
 
 // mayHaveSecretName is a quick test of whether a lower-case text can contain the name of a secret. It
