@@ -35,6 +35,9 @@ type requestLog struct {
 	// gossipHost is the server's IP address in the gossip pool.
 	gossipHost string
 
+	// isOnlyServer is set if there is no other server that could respond.
+	isOnlyServer bool
+
 	// patience is how long a request may take to appear in the log.
 	patience time.Duration
 
@@ -53,9 +56,10 @@ type requestLog struct {
 // newRequestLog returns the requestLog for the agent with the given name.
 func (b *bundler) newRequestLog(name string) *requestLog {
 	l := &requestLog{
-		patience: max(directTimeout, b.opts.timeout/6),
-		opening:  make(chan struct{}, 1),
-		handled:  map[markedRequest]chan struct{}{},
+		isOnlyServer: len(b.cluster.Report.Members) == 1,
+		patience:     max(directTimeout, b.opts.timeout/6),
+		opening:      make(chan struct{}, 1),
+		handled:      map[markedRequest]chan struct{}{},
 	}
 	for _, server := range allServers(b.cluster) {
 		if server.Member.Name == name {
@@ -68,7 +72,7 @@ func (b *bundler) newRequestLog(name string) *requestLog {
 // isNeeded reports whether a route reaches the server directly, but at an address that can be a load
 // balancer's. That is any address but the one that the server advertises on its gossip IP address.
 func (l *requestLog) isNeeded(r *route) bool {
-	if !r.namesServer() || r.directErr != nil {
+	if l.isOnlyServer || !r.namesServer() || r.directErr != nil {
 		return false
 	}
 	address, err := url.Parse(r.client.Address())
@@ -85,7 +89,14 @@ func (l *requestLog) open(ctx context.Context, r route) error {
 	if l.log != nil || l.openErr != nil {
 		return l.openErr
 	}
+	// The log must outlive this call, so only its beginning has a time limit.
+	ctx, cancel := context.WithCancel(ctx)
+	late := time.AfterFunc(l.patience, cancel)
 	l.log, l.openErr = r.Monitor(ctx, nomad.MonitorOptions{Level: nomad.LevelDebug})
+	if !late.Stop() && l.openErr != nil {
+		l.openErr = fmt.Errorf("its live log, which shows who responds at %s, has not begun; if a proxy buffers it, turn that off "+
+			"(proxy_buffering in nginx), or give the servers' own addresses", r.client.Address())
+	}
 	if l.openErr == nil {
 		l.reading.Go(l.read)
 	}
@@ -160,6 +171,10 @@ func (l *requestLog) confirm(ctx context.Context, r *route, p *part, fetchErr er
 func (l *requestLog) confirmedParts(r route) []*part {
 	parts := directParts(r.client)
 	for i, p := range parts {
+		if p.endpoint == "/v1/agent/self" {
+			parts[i] = jsonPart(p.File, r.ownSelf) // This response says who has sent it.
+			continue
+		}
 		p.fetch = func(ctx context.Context, p *part) error {
 			marked, handled, err := l.mark(ctx, r, p.endpoint)
 			if err != nil {
@@ -170,6 +185,15 @@ func (l *requestLog) confirmedParts(r route) []*part {
 		}
 	}
 	return parts
+}
+
+// ownSelf is like Agent.Self, but fails if another agent than the route's server responds.
+func (r route) ownSelf(ctx context.Context) (*nomad.Self, error) {
+	self, err := r.client.Agent.Self(ctx)
+	if err == nil && self.Member.Name != r.name {
+		return nil, fmt.Errorf("another agent has responded at %s; if that is a load balancer, give the agents' own addresses instead", r.client.Address())
+	}
+	return self, err
 }
 
 // A markingRoute is a route that marks its requests for the clock and the stored log if its address

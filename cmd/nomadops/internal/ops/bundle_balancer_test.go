@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"fmt"
 	"net/http"
 	"path"
 	"strings"
@@ -32,9 +33,11 @@ func TestBundleKeepsOnlyTheServersOwnFiles(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.LogFile(), nomadtest.Debug())
 				logNames(cluster)
 				var diverted atomic.Int32
+				var isCollecting atomic.Bool
 				flags := serveBalancer(t, func(r *http.Request) *nomadtest.Agent {
+					isCollecting.CompareAndSwap(false, strings.Contains(r.URL.Path, "/keyring/"))
 					// Self is also requested to find the server, and by the probes.
-					isProbe := r.URL.Path == "/v1/agent/self" && (r.Close || !r.URL.Query().Has("namespace"))
+					isProbe := r.URL.Path == "/v1/agent/self" && (r.Close || !isCollecting.Load())
 					if r.URL.Path == endpoint && !isProbe {
 						diverted.Add(1)
 						return cluster.Agent("server-2")
@@ -56,7 +59,7 @@ func TestBundleKeepsOnlyTheServersOwnFiles(t *testing.T) {
 					case file == "none":
 					case file == wrongFile:
 						assert.NotContains(t, files, name)
-						assert.Contains(t, partOf(t, m, name).Error, "another agent may have responded")
+						assert.Regexp(t, "another agent (may have|has) responded", partOf(t, m, name).Error)
 					default:
 						assert.NotEmpty(t, files[name], name)
 					}
@@ -117,4 +120,22 @@ func TestBundleWithAnotherServersSelf(t *testing.T) {
 		assert.Contains(t, files["server/server-1.global/monitor.log"], "this is server-1")
 		assert.NotContains(t, profiledServers(other), "server-2.global")
 	})
+}
+
+// TestBundleAtAProxyThatBuffers has a proxy that holds back live logs, as nginx does by default.
+func TestBundleAtAProxyThatBuffers(t *testing.T) {
+	for servers, wantCode := range map[int]int{1: 0, 3: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(servers), nomadtest.Debug())
+			agent := cluster.Agent("server-1")
+			agent.Inject(nomadtest.Stall(), nomadtest.On("monitor"))
+			flags := serveBalancer(t, func(*http.Request) *nomadtest.Agent { return agent })
+			began := time.Now()
+			files, m, code := bundleAt(t, append(flags, "-server-id", "server-1", "-duration", "0")...)
+			assert.Equal(t, wantCode, code, m.Problems)
+			assert.Less(t, time.Since(began), 15*time.Second)
+			assert.Contains(t, files, "server/server-1.global/agent-self.json")
+			assert.Equal(t, wantCode != 0, strings.Contains(fmt.Sprint(m.Problems), "proxy_buffering"), m.Problems)
+		})
+	}
 }
