@@ -55,6 +55,9 @@ func watchForStop(ctx context.Context, open opener) (*stopWatch, error) {
 		}
 		w.running.Go(func() { w.keepOpen(ctx, i, open, wait) })
 	}
+	// Package http reports a request as written while it is still in a buffer. If the server stopped
+	// at that moment, the request would not break, but be sent again on a new connection.
+	sleep(ctx, 100*time.Millisecond)
 	return w, nil
 }
 
