@@ -47,3 +47,42 @@ func TestMissingFile(t *testing.T) {
 	_, err := bom.ReadFile(filepath.Join(t.TempDir(), "missing"))
 	assert.ErrorIs(t, err, fs.ErrNotExist)
 }
+
+func TestLimit(t *testing.T) {
+	const limit = 4 << 20
+	for name, encoding := range map[string]struct{ mark, letter string }{
+		"UTF-8":             {"", "a"},
+		"UTF-8 with a mark": {"\ufeff", "a"},
+		"UTF-16":            {"\xff\xfe", "a\x00"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			path := filepath.Join(t.TempDir(), "file")
+			saved := encoding.mark + strings.Repeat(encoding.letter, limit)
+			require.NoError(t, os.WriteFile(path, []byte(saved), 0o600))
+			got, err := bom.ReadFile(path)
+			require.NoError(t, err)
+			assert.Equal(t, limit, len(got))
+
+			require.NoError(t, os.WriteFile(path, []byte(saved+encoding.letter), 0o600))
+			_, err = bom.ReadFile(path)
+			require.ErrorIs(t, err, bom.ErrTooLarge)
+			assert.EqualError(t, err, "read "+path+": the file is too large: the limit is 4 MiB")
+		})
+	}
+}
+
+func TestEndlessPipe(t *testing.T) {
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	defer r.Close()
+	go func() {
+		defer w.Close()
+		for piece := make([]byte, 1<<16); ; {
+			if _, err := w.Write(piece); err != nil {
+				return
+			}
+		}
+	}()
+	_, err = bom.ReadAll(r, 1<<20)
+	assert.ErrorIs(t, err, bom.ErrTooLarge)
+}

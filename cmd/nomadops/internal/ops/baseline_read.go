@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,13 +20,21 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
+// maxBaselineSize is the size in bytes of the largest baseline.
+const maxBaselineSize = 64 << 20
+
 // loadBaseline reads a file that diff -write has created, and returns nil if the path is empty. If
 // region is not empty, the servers of other regions are left out.
 func loadBaseline(path string, region string, out *printer) (baseline, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := bom.ReadFile(path)
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err := bom.ReadAll(file, maxBaselineSize)
 	if err != nil {
 		return nil, err
 	}
