@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,7 +66,7 @@ func (opts *commonOptions) bindCommonFlags(f *flagSet, defaultTimeout time.Durat
 			return nil
 		})
 	}
-	common.token = variable("token", "NOMAD_TOKEN", "ACL `token`; other users can see a command line")
+	common.token = variable("token", "NOMAD_TOKEN", "ACL `token`, or \"\" for none;\nother users can see a command line")
 	common.region = variable("region", "NOMAD_REGION", "use only this `region`")
 	tlsFlags := []cli.Flag{
 		variable("ca-cert", "NOMAD_CACERT", "`file` with the certificate authorities to trust"),
@@ -133,10 +134,13 @@ func newCommand(prog *program, sub subcommand) *cli.Command {
 	}
 
 	action := func(ctx context.Context, cmd *cli.Command) error {
+		if err := cmp.Or(own.refusal(), shared.refusal()); err != nil {
+			return err
+		}
 		if sub.args != nil {
 			*sub.args = cmd.Args().Slice()
 		} else if cmd.Args().Present() {
-			return fmt.Errorf("unexpected argument %q (see -h)", cmd.Args().First())
+			return unexpectedArgument(cmd.Args().First())
 		}
 		if err := own.finish(); err != nil {
 			return err
@@ -165,4 +169,12 @@ func newCommand(prog *program, sub subcommand) *cli.Command {
 	}
 	setHelp(cmd, prog.showsDetails)
 	return cmd
+}
+
+// unexpectedArgument returns the error for an argument that a subcommand does not take.
+func unexpectedArgument(text string) error {
+	if _, err := parseGossipKey(text); err == nil {
+		return errors.New("unexpected argument, which looks like a gossip key (see -h)")
+	}
+	return fmt.Errorf("unexpected argument %q (see -h)", text)
 }

@@ -44,7 +44,7 @@ func complete(_ context.Context, cmd *cli.Command) {
 	}
 	out := cmd.Root().Writer
 	for _, flag := range cmd.VisibleFlags() {
-		withChoices, ok := flag.(*choiceFlag)
+		withChoices, ok := flag.(*valueFlag)
 		if ok && slices.Contains(flag.Names(), strings.TrimLeft(previous, "-")) {
 			for _, choice := range withChoices.choices {
 				fmt.Fprintln(out, choice)

@@ -23,7 +23,11 @@ type flagSet struct {
 	warnings []string
 }
 
-func (f *flagSet) add(flag cli.Flag) cli.Flag {
+// add adds a flag. Shell completion offers the choices as its value.
+func (f *flagSet) add(flag fullFlag, choices ...string) cli.Flag {
+	if flag.TakesValue() {
+		flag = &valueFlag{fullFlag: flag, choices: choices}
+	}
 	f.flags = append(f.flags, flag)
 	return flag
 }
@@ -93,12 +97,6 @@ func (f *flagSet) allChecked(value *bool, usage string) cli.Flag {
 	return f.add(&cli.BoolFlag{Name: "all-checked", Usage: usage, Value: true, Destination: value})
 }
 
-// A choiceFlag is a flag with a fixed set of values, which shell completion offers.
-type choiceFlag struct {
-	*cli.StringFlag
-	choices []string
-}
-
 // choice adds a flag that only accepts one of the given choices.
 func (f *flagSet) choice(value *string, name, defaultValue string, choices []string, usage string) cli.Flag {
 	*value = defaultValue
@@ -109,7 +107,7 @@ func (f *flagSet) choice(value *string, name, defaultValue string, choices []str
 		*value = text
 		return nil
 	}
-	return f.add(&choiceFlag{newFunctionFlag(name, defaultValue, usage, set), choices})
+	return f.add(newFunctionFlag(name, defaultValue, usage, set), choices...)
 }
 
 // logLevel adds the flag -log-level, which accepts any spelling that nomad.ParseLogLevel does.
@@ -123,14 +121,23 @@ func (f *flagSet) logLevel(value *string, defaultValue string) cli.Flag {
 		return nil
 	}
 	const usage = "lowest `level` to include: trace, debug, info, warn or error"
-	levels := []string{"trace", "debug", "info", "warn", "error"}
-	return f.add(&choiceFlag{newFunctionFlag("log-level", defaultValue, usage, set), levels})
+	return f.add(newFunctionFlag("log-level", defaultValue, usage, set), "trace", "debug", "info", "warn", "error")
 }
 
 // afterParse registers a function that runs when the whole command line has been parsed. If it
 // returns an error, the subcommand does not run.
 func (f *flagSet) afterParse(check func() error) {
 	f.checks = append(f.checks, check)
+}
+
+// refusal returns the error about the first flag whose value was refused, or nil.
+func (f *flagSet) refusal() error {
+	for _, flag := range f.flags {
+		if withValue, ok := flag.(*valueFlag); ok && withValue.refusal != nil {
+			return withValue.refusal
+		}
+	}
+	return nil
 }
 
 // finish calls the functions that were registered with afterParse, and returns the first error.
@@ -146,7 +153,7 @@ func (f *flagSet) finish() error {
 // exclusive makes it an error to give both flags.
 func (f *flagSet) exclusive(a, b cli.Flag) {
 	f.afterParse(func() error {
-		if a.IsSet() && b.IsSet() {
+		if isGiven(a) && isGiven(b) {
 			return fmt.Errorf("-%s and -%s cannot be used together", a.Names()[0], b.Names()[0])
 		}
 		return nil
@@ -156,7 +163,7 @@ func (f *flagSet) exclusive(a, b cli.Flag) {
 // requires makes it an error to give a flag without the other one.
 func (f *flagSet) requires(flag, other cli.Flag) {
 	f.afterParse(func() error {
-		if flag.IsSet() && !other.IsSet() {
+		if isGiven(flag) && !isGiven(other) {
 			return fmt.Errorf("-%s requires -%s", flag.Names()[0], other.Names()[0])
 		}
 		return nil
@@ -167,7 +174,7 @@ func (f *flagSet) requires(flag, other cli.Flag) {
 // sentence "-flag has no effect".
 func (f *flagSet) warnUnused(when string, flags ...cli.Flag) {
 	for _, flag := range flags {
-		if flag.IsSet() {
+		if isGiven(flag) {
 			f.warnings = append(f.warnings, fmt.Sprintf("-%s has no effect %s", flag.Names()[0], when))
 		}
 	}

@@ -19,7 +19,7 @@ const headerVariable = "NOMADOPS_HEADER"
 //
 // Headers are secrets, so no error about this flag repeats any part of its value. That includes the
 // header's name: if the colon is missing or misplaced, the apparent name may be the secret.
-func newHeaderFlag(headers *headerLines) cli.Flag {
+func newHeaderFlag(headers *headerLines) *cli.GenericFlag {
 	return &cli.GenericFlag{
 		Name: "header",
 		Usage: "add a header to all requests, as `'Name: value'`; can be repeated;\n" +

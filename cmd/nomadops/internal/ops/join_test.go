@@ -294,7 +294,11 @@ func TestJoinOneCluster(t *testing.T) {
 				if test.leave {
 					cluster.Agent(test.alsoHasTag).Leave()
 				}
-				got := run(t, agent, "join", "-region", test.region, cluster.Agent("server-2").SerfAddr())
+				args := []string{"join", cluster.Agent("server-2").SerfAddr()}
+				if test.region != "" {
+					args = append(args, "-region", test.region)
+				}
+				got := run(t, agent, args...)
 				assert.Zero(t, got.code, got.out+got.log)
 				var regions []string
 				for _, r := range agent.Requests() {

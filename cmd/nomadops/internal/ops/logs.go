@@ -53,7 +53,7 @@ func newLogsCommand(prog *program) *cli.Command {
 func (opts *logsOptions) bindFlags(f *flagSet, common commonFlags) {
 	f.logLevel(&opts.level, "info")
 	f.string(&opts.grep, "grep", "",
-		"print only entries whose module, message and fields match this regular\n`expression`")
+		"print only entries whose module, message and fields match this regular\n`expression`; \"\" matches all")
 	since := f.since(&opts.since, "0s",
 		"begin with stored entries up to this `age`, or since a time such as 14:30;\nneeds Nomad 1.10.4")
 	f.add(&cli.BoolFlag{

@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -107,11 +108,17 @@ type program struct {
 
 // run parses the command line and runs the subcommand that it names.
 func (prog *program) run(ctx context.Context, args []string) error {
-	prog.showsDetails = len(args) > 0 && args[0] == "help"
-
 	// Like the nomad command, nomadops accepts "help" and "version" as subcommands.
-	if len(args) > 0 && (args[0] == "help" || args[0] == "version") {
-		args = append(slices.Clone(args[1:]), "-"+args[0])
+	switch {
+	case len(args) == 0:
+	case args[0] == "help":
+		prog.showsDetails = true
+		args = helpArguments(args[1:])
+	case asksForVersion.MatchString(args[0]) && len(args) > 1:
+		// Package cli would print the version and succeed, which a script takes for the subcommand's success.
+		return fmt.Errorf("%s prints the version, and takes no arguments (see -h)", args[0])
+	case args[0] == "version":
+		args = []string{"-version"}
 	}
 
 	root := newRootCommand(prog)
@@ -123,6 +130,22 @@ func (prog *program) run(ctx context.Context, args []string) error {
 		}
 	}
 	return root.Run(ctx, append([]string{programName}, args...))
+}
+
+var asksForVersion = regexp.MustCompile(`^(version|--?(v|version)(=.*)?)$`)
+
+// helpArguments returns the command line that prints the help for the words after "help". It leaves out
+// all flags, because one that lacks its value would take -help for it, and the subcommand would run.
+func helpArguments(words []string) []string {
+	const completing = "--generate-shell-completion"
+	last := "-help"
+	if slices.Contains(words, completing) {
+		last = completing
+	}
+	if len(words) == 0 || strings.HasPrefix(strings.TrimSpace(words[0]), "-") {
+		return []string{last}
+	}
+	return []string{words[0], last}
 }
 
 func newRootCommand(prog *program) *cli.Command {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,7 +16,6 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/bom"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
@@ -116,27 +114,6 @@ func newGossipKey(opts rotateKeyOptions) (nomad.Secret, error) {
 			"new servers will need the key in their configuration")
 	}
 	return nomad.NewSecret(randomGossipKey()), nil
-}
-
-// readGossipKey reads a key from a file, or from standard input if the path is "-". It encodes the key
-// again, so that it can be compared with the keys that servers list.
-func readGossipKey(path string) (nomad.Secret, error) {
-	var text []byte
-	var err error
-	if path == "-" {
-		text, err = io.ReadAll(bom.NewReader(io.LimitReader(os.Stdin, 1024)))
-	} else {
-		text, err = bom.ReadFile(path)
-	}
-	if err != nil {
-		return nomad.Secret{}, err
-	}
-	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(string(text)))
-	if err != nil || !slices.Contains([]int{16, 24, 32}, len(key)) {
-		return nomad.Secret{}, errors.New("the key must be 16, 24 or 32 bytes in base64; " +
-			"nomad operator gossip keyring generate prints one")
-	}
-	return nomad.NewSecret(base64.StdEncoding.EncodeToString(key)), nil
 }
 
 // A rotation replaces the gossip key of all servers.
