@@ -66,7 +66,10 @@ func TestClientAgentAtAnotherAddress(t *testing.T) {
 func TestOutageCausesNoProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := nomadtest.New(t).Agent("server-1")
-		failure := server.Inject(nomadtest.Status(http.StatusInternalServerError, "no"), nomadtest.On("monitor"))
+		failure := server.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			time.Sleep(time.Millisecond) // The failure cancels the first probes, which must have arrived by then.
+			nomadtest.Status(http.StatusInternalServerError, "no")(w, r, next)
+		}, nomadtest.On("monitor"))
 		var probes atomic.Int32
 		server.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 			if r.Close {
