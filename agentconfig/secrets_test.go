@@ -120,6 +120,9 @@ func TestEndpointHidesSecretParts(t *testing.T) {
 
 		"exec=list -k hunter2 https://host/servers?role=nomad": "<redacted>",
 		"exec=list -u ops@example.org -p hunter2":              "<redacted>",
+		"exec =list -k hunter2 https://host/?a":                "<redacted>",
+		"provider= vsphere password=hunter2?a":                 "<redacted>",
+		"provider =vsphere password=a@hunter2":                 "<redacted>",
 		" exec=list -k hunter2 https://ops@host":               "<redacted>",
 		"exec=discover provider=aws key=hunter2":               "provider=aws <redacted>",
 		"https://host/x?exec=hunter2":                          "https://host/x?<redacted>",
@@ -145,6 +148,7 @@ func TestStoredCommands(t *testing.T) {
 		"exec=list -k hunter2 https://host/?role=nomad": "exec=list -k hunter2 https://host/?<redacted>",
 		"exec=list -u ops@example.org -p hunter2":       "<redacted>@example.org -p hunter2",
 		"exec=list -u ops@example.org":                  "<redacted>@example.org",
+		"provider= vsphere password=hunter2?a":          "provider= vsphere password=hunter2?<redacted>",
 		"exec=ssh ops@bastion list":                     "<redacted>",
 		"exec=discover provider=aws key=hunter2":        "provider=aws <redacted>",
 	} {

@@ -30,8 +30,9 @@ func (e Endpoint) Reveal() string { return e.text.Reveal() }
 var provider = regexp.MustCompile(`\bprovider="?(\w+)`)
 
 // command matches a command in retry_join. It also matches the end of one in a stored baseline, in
-// which only the text before an @ may have been redacted.
-var command = regexp.MustCompile(`^\s*exec=|^<redacted>@.* \S`)
+// which only the text before an @ may have been redacted, and a go-discover expression that has a
+// space beside its equals sign.
+var command = regexp.MustCompile(`^\s*exec\s*=|^<redacted>@.* \S|\bprovider\s*=`)
 
 // String returns the text with secrets replaced by "<redacted>": the user info and query of a URL, and all settings of a go-discover
 // expression except the provider. A command, which begins with "exec=", is replaced as a whole. If it
