@@ -120,7 +120,7 @@ func credentialOptions(opts commonOptions) ([]nomad.Option, error) {
 func newClients(vars environment.Variables, options []nomad.Option) ([]*nomad.Client, error) {
 	list, source := vars.Address()
 	addresses := splitAddresses(list)
-	if len(addresses) == 0 && (list != "" || vars.IsFlag("NOMAD_ADDR")) {
+	if len(addresses) == 0 && list != "" {
 		return nil, fmt.Errorf("%s: want an address, such as %s", vars.Source("NOMAD_ADDR"), nomad.DefaultAddress)
 	}
 	if len(addresses) == 0 {

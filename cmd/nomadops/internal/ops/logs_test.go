@@ -220,7 +220,7 @@ func TestStartOf(t *testing.T) {
 		}
 		for text, want := range map[string]string{"-5": "want 0s or more, or a time in the past", "2000-01-04": "want 0s or more, or a time in the past",
 			"1798231185": "want 0s or more, or a time in the past", "yesterday": "want a duration such as 30s, 5m or 1d, or a time such as 14:30 or 2006-01-02 14:30"} {
-			assert.EqualError(t, new(flagSet).since(new(time.Time), "0s", "").(*cli.StringFlag).Validator(text), want)
+			assert.EqualError(t, new(flagSet).since(new(time.Time), "0s", "").(*valueFlag).fullFlag.(*cli.StringFlag).Validator(text), want)
 		}
 	})
 }

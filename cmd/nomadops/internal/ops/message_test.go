@@ -37,7 +37,7 @@ func TestWrongSettings(t *testing.T) {
 		{[]string{"-client-cert", files.CertFile, "-client-key", empty}, `-client-key: \S+: want a PEM key, this is empty$`},
 		{[]string{"-client-cert", empty, "-client-key", files.KeyFile}, `-client-cert: \S+: want a PEM certificate`},
 		{[]string{"-token", "two words"}, `-token: want the secret ID of a token, this is several words$`},
-		{[]string{"-address", ","}, `-address: want an address`},
+		{[]string{"-address", ","}, `-address has an empty value`},
 		{[]string{"-address", "http://me:hunter,2@127.0.0.1:1"}, `-address: the user or password in the address is malformed: `},
 		{[]string{"-address", "http://me:hunter2@127.0.0.1:1,http://you:hunter2@127.0.0.1:2"}, `-address: the addresses have different users`},
 		{[]string{"-address", "ftp://127.0.0.1"}, `-address: "ftp://127.0.0.1": want http`},

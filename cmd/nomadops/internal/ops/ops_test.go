@@ -437,7 +437,7 @@ var commandLines = []struct {
 	{"rotate-key -demo -out key", 0, `^verify +done +[0-9a-f]{8} is on 6 of 6 servers$`, "set server.encrypt on every server to the key in key"},
 	{"rotate-key -demo -json -key-file key -keep", 0, `"detail":"[0-9a-f]{8} is on 6 of 6 servers","result":"done","step":"verify"`, ""},
 	{"rotate-key -demo -out key", 2, `save +failed  key already exists`, ""},
-	{"rotate-key -demo -key-file missing", 2, "", "open " + notFound("missing")},
+	{"rotate-key -demo -key-file missing", 2, "", "-key-file: want the path of a file, not its content: "},
 	{"rotate-key -key-file a -out b", 2, "", "-key-file and -out cannot be used together"},
 	{"rotate-key", 2, "", "give the new key with -key-file, or use -out"},
 }

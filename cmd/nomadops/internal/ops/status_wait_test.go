@@ -83,7 +83,8 @@ func TestWaitEndsWithoutAResult(t *testing.T) {
 			{"", "", agent.URL() + `: Permission denied: it requires a valid ACL token with node:read`, 2 * time.Second},
 		} {
 			started := time.Now()
-			got := run(t, agent, "status", "-wait", "5m", "-token", test.token, "-region", test.region)
+			t.Setenv("NOMAD_REGION", test.region)
+			got := run(t, agent, "status", "-wait", "5m", "-token", test.token)
 			assert.Equal(t, result{2, "", "nomadops: " + test.want + "\n"}, got)
 			assert.Equal(t, test.took, time.Since(started), "exact in simulated time")
 		}
