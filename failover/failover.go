@@ -25,6 +25,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/valid"
 )
 
 // NewClient is like [api.NewClient], but the client that it returns retries failed requests when
@@ -34,8 +35,9 @@ import (
 //
 // Every field of config has the same meaning as for [api.NewClient]. An option that sets addresses
 // replaces config.Address, but a token, namespace or region in config takes precedence over an
-// option. Like the official client, the result asks for compressed responses. On a fast network,
-// [nomad.WithCompression](false) makes it several times faster.
+// option. A namespace that Nomad cannot have is an error. Like the official client, the result asks
+// for compressed responses. On a fast network, [nomad.WithCompression](false) makes it several times
+// faster.
 //
 // The option [nomad.FromEnvironment] lets NOMAD_ADDR win over config.Address, and any TLS variable
 // then replaces all of config.TLSConfig.
@@ -68,6 +70,10 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 		return nil, fmt.Errorf("%w: failover.NewClient: the config is nil", nomad.ErrInvalidArgument)
 	}
 	conf := copyConfig(config)
+	conf.Namespace = strings.TrimSpace(conf.Namespace)
+	if err := valid.Namespace(conf.Namespace); err != nil {
+		return nil, fmt.Errorf("%w: failover.NewClient: config.Namespace (NOMAD_NAMESPACE): %w", nomad.ErrInvalidArgument, err)
+	}
 	addresses := splitAddresses(cmp.Or(conf.Address, api.DefaultConfig().Address))
 	conf.Address = addresses[0]
 	addressErr := fillIn(config, addresses)
