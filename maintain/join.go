@@ -134,7 +134,7 @@ func (j *joiner) attempt(ctx context.Context) (problems, error) {
 		case problem == nil:
 			contacted = append(contacted, t)
 		default:
-			found = append(found, fmt.Errorf("%s: %w", show.Line(t.address), problem))
+			found = append(found, fmt.Errorf("%s: %w%s", show.Line(t.address), problem, show.WrongPort(t.address, show.GossipPort)))
 		}
 	}
 	if slices.ContainsFunc(found, func(err error) bool { return errors.Is(err, errWrongKey) }) {

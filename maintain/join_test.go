@@ -257,3 +257,12 @@ func TestJoinOfMemberAsksForNoPeers(t *testing.T) {
 		assert.Empty(t, receivers(cluster, "/v1/status/peers"), "a region that hangs would delay the join")
 	})
 }
+
+func TestJoinWithAnotherPort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1))
+		atServer := survey.WithAddress(func(nomad.Member) string { return cluster.URL("server-1") })
+		err := maintain.Join(within(t, time.Minute), cluster.Client("server-1"), []string{"192.0.2.1:4647"}, atServer)
+		assert.ErrorContains(t, err, "4647 is Nomad's default RPC port, but this address needs the gossip port")
+	})
+}

@@ -29,9 +29,9 @@ func errorText(err error) string { return strings.TrimPrefix(show.Error(err), "n
 func rewriteError(err error, withAddress bool) string {
 	if address := requestAddress(err); address != "" {
 		if withAddress {
-			return address + ": " + adviceFor(err)
+			return address + ": " + adviceFor(err) + portAdvice(err)
 		}
-		return adviceFor(err)
+		return adviceFor(err) + portAdvice(err)
 	}
 	text := errorText(err)
 	causes := unwrapAll(err)
@@ -61,6 +61,14 @@ func requestAddress(err error) string {
 	case reach.RequestError:
 		address, _ := err.Parts()
 		return address
+	}
+	return ""
+}
+
+// portAdvice returns the library's advice if a request has failed at one of Nomad's other ports.
+func portAdvice(err error) string {
+	if request, ok := err.(reach.RequestError); ok {
+		return request.PortAdvice()
 	}
 	return ""
 }
