@@ -13,6 +13,7 @@ import (
 	"log"
 	"net/url"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/nomad-go/nomad"
@@ -110,11 +111,17 @@ func (t *table) list(ctx context.Context, client *nomad.Client) error {
 func (t *table) set(j job) {
 	if t.jobs[j.name()] != j {
 		t.jobs[j.name()] = j
-		fmt.Fprintln(t.out, j.name(), j.Status, j.JobModifyIndex)
+		fmt.Fprintln(t.out, printable(j.name()), j.Status, j.JobModifyIndex)
 	}
 }
 
 func (t *table) remove(name string) {
 	delete(t.jobs, name)
-	fmt.Fprintln(t.out, name, "removed")
+	fmt.Fprintln(t.out, printable(name), "removed")
+}
+
+// printable escapes the line breaks and escape sequences that a job's ID can contain.
+func printable(name string) string {
+	quoted := strconv.Quote(name)
+	return quoted[1 : len(quoted)-1]
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -103,5 +104,16 @@ func TestTable(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestIDsAreEscaped(t *testing.T) {
+	var out strings.Builder
+	rows := &table{jobs: map[string]job{}, out: &out}
+	hostile := job{Namespace: "default", ID: "a\n\x1b[2J", Status: "running"}
+	rows.set(hostile)
+	rows.remove(hostile.name())
+	if want := `default/a\n\x1b[2J running 0` + "\n" + `default/a\n\x1b[2J removed` + "\n"; out.String() != want {
+		t.Errorf("output is %q; want %q", out.String(), want)
 	}
 }

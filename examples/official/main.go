@@ -46,7 +46,7 @@ func list(ctx context.Context, client *api.Client) error {
 	}
 	fmt.Println("jobs:", len(jobs))
 	for _, job := range jobs {
-		fmt.Println(job.Namespace, job.ID, job.Status)
+		fmt.Printf("%s %q %s\n", job.Namespace, job.ID, job.Status) // An ID can contain any character.
 	}
 	return nil
 }

@@ -162,7 +162,13 @@ func (p *filterParser) comparison() Condition {
 	return found
 }
 
-func unquoted(text string) string { return strings.Trim(text, "\"`") }
+// unquoted returns the value of a string, which has Go's escapes, or any other token as it is.
+func unquoted(text string) string {
+	if value, err := strconv.Unquote(text); err == nil {
+		return value
+	}
+	return strings.Trim(text, "\"`")
+}
 
 // lookUp returns the value at path, such as Meta.rack. If only the last key of a nested path is
 // missing, the value is nil. Any other missing key is an error.

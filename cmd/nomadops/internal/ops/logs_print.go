@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/watch"
 )
 
@@ -70,7 +71,7 @@ func newLogPrinter(opts logsOptions, out *printer, agentNames []string, stop con
 	}
 	if len(agentNames) > 1 {
 		for _, name := range agentNames {
-			p.nameWidth = max(p.nameWidth, utf8.RuneCountInString(name))
+			p.nameWidth = max(p.nameWidth, utf8.RuneCountInString(show.Line(name)))
 		}
 	}
 	return p
@@ -256,7 +257,7 @@ func (p *logPrinter) formatEntry(agent string, event watch.LogEvent) string {
 		line = color + line + colorReset
 	}
 	if p.nameWidth > 0 {
-		line = fmt.Sprintf("%-*s  %s", p.nameWidth, agent, line)
+		line = fmt.Sprintf("%-*s  %s", p.nameWidth, show.Line(agent), line)
 	}
 	return line
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -86,7 +87,9 @@ func runProfile(ctx context.Context, opts profileOptions, conn *connection, out 
 		extension = ".trace"
 		viewer = "go tool trace "
 	}
-	path := cmp.Or(opts.outputPath, safeFileName(agent.name)+"-"+opts.profileType+extension)
+	// The viewer would take a name that begins with a hyphen for a flag.
+	name := strings.TrimLeft(safeFileName(agent.name)+"-"+opts.profileType+extension, "-")
+	path := cmp.Or(opts.outputPath, name)
 
 	// The profile is requested only when the file is known to be writable, because a recording can
 	// take up to an hour.
@@ -114,10 +117,10 @@ func runProfile(ctx context.Context, opts profileOptions, conn *connection, out 
 			"type":      opts.profileType,
 			"file":      path,
 			"bytes":     size,
-			"open_with": viewer + path,
+			"open_with": viewer + show.Argument(path),
 		})
 	default:
-		fmt.Fprintf(out.stdout, "%s: %d bytes\nopen it with: %s\n", path, size, viewer+path)
+		fmt.Fprintf(out.stdout, "%s: %d bytes\nopen it with: %s\n", show.Line(path), size, viewer+show.Argument(path))
 	}
 	return nil
 }

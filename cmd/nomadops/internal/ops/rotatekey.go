@@ -217,9 +217,9 @@ func (r *rotation) checkMembers(ctx context.Context) error {
 	// An agent does not list the servers that were already down when it started, but other servers do.
 	for _, member := range r.cluster.Report.Members {
 		if !isListed[member.Name] {
-			removal := "nomad server force-leave -prune " + member.Name + ", run on each server that still lists it"
+			removal := "nomad server force-leave -prune " + show.Operand(member.Name) + ", run on each server that still lists it"
 			if isRemovable(r.cluster, member) {
-				removal = "nomadops remove " + member.Name
+				removal = "nomadops remove " + show.Operand(member.Name)
 			}
 			return absenceError(member, known, "only some servers list it", removal)
 		}
@@ -273,24 +273,24 @@ func absenceError(absent nomad.Member, members *nomad.Members, reason, removal s
 		return fmt.Errorf("%w: %s %s", errNotReady, absent.Name, show.ReplacedBy(replacement.Name))
 	}
 	return fmt.Errorf("%w: %s would miss the change, because %s; if it is running, check its gossip key and port 4648; "+
-		"otherwise start it, or remove it with %s", errNotReady, absent.Name, reason, removal)
+		"otherwise start it, or remove it with %s", errNotReady, show.Line(absent.Name), reason, removal)
 }
 
 // removalCommand returns the command that removes a server from a list of members. It has to reach
 // the server that sent the list, so it does not name the address of the rotation's client, which may
 // belong to a load balancer.
 func (r *rotation) removalCommand(ctx context.Context, absent nomad.Member, members *nomad.Members) string {
-	name := absent.Name
+	name := show.Operand(absent.Name)
 	if absent.Region() == members.ServerRegion && isRemovable(r.cluster, absent) {
 		return "nomadops remove " + name
 	}
 	lister := members.ServerName + "." + members.ServerRegion
 	for _, server := range allServers(r.cluster) {
 		if server.Member.Name == lister && server.NotChecked == nil {
-			return "nomad server force-leave -prune -address=" + server.Address + r.serverNameFlag(ctx, server) + " " + name
+			return "nomad server force-leave -prune -address=" + show.Argument(server.Address) + r.serverNameFlag(ctx, server) + " " + name
 		}
 	}
-	return "nomad server force-leave -prune " + name + ", run on the server " + lister
+	return "nomad server force-leave -prune " + name + ", run on the server " + show.Line(lister)
 }
 
 // serverNameFlag returns the flag that the nomad command needs to accept the certificate of a server
@@ -321,7 +321,7 @@ func (r *rotation) serverNameFlag(ctx context.Context, server survey.RegionServe
 	if leaf.VerifyHostname(request.URL.Hostname()) == nil || leaf.VerifyHostname(name) != nil {
 		return ""
 	}
-	return " -tls-server-name=" + name
+	return " -tls-server-name=" + show.Argument(name)
 }
 
 func (r *rotation) check(_ context.Context, keyring *nomad.Keyring) (string, error) {
@@ -335,7 +335,7 @@ func (r *rotation) save(path string) (string, error) {
 	})
 	if errors.Is(err, errExists) {
 		return "", fmt.Errorf("%w; choose another file or, if the rotation that wrote it was interrupted, "+
-			"use -key-file %s instead of -out", err, path)
+			"use -key-file %s instead of -out", err, show.Argument(path))
 	}
 	if err != nil {
 		return "", err
@@ -384,7 +384,7 @@ func (r *rotation) exitError(ctx context.Context, step rotationStep, err error) 
 			"run it again on one host only"
 	}
 	if r.keyFile != "" {
-		advice += " with -key-file " + r.keyFile
+		advice += " with -key-file " + show.Argument(r.keyFile)
 	}
 	response, isResponse := errors.AsType[*nomad.APIError](err)
 	isServerError := isResponse && response.StatusCode == http.StatusInternalServerError
@@ -427,7 +427,7 @@ func absentServers(cluster *survey.Cluster) []string {
 		case server.Responds == survey.No:
 			absent.add(whyUnreachable(server), server.Member.Name)
 		case server.Member.Status != nomad.StatusAlive:
-			absent.add(server.Problem, server.Member.Name)
+			absent.add(server.Problem, show.Line(server.Member.Name))
 		}
 	}
 	return absent.lines(": ")

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -80,7 +81,7 @@ func TestRotationStopsForAnother(t *testing.T) {
 					"unless one has succeeded, run it again on one host only"
 				resume := "-out"
 				if step != "save" {
-					advice += " with -key-file " + keyFile
+					advice += " with -key-file " + show.Argument(keyFile)
 					resume = "-key-file"
 				}
 				assert.Equal(t, advice+"\n", got.log)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -132,7 +133,7 @@ func TestRotationLosesItsConnection(t *testing.T) {
 				require.Positive(t, broken.Hits())
 				assert.Equal(t, 2, got.code)
 				assert.Equal(t, `nomadops: the step "`+step+`" failed, so the rotation is incomplete; `+
-					"fix the problem and run it again with -key-file "+key+"\n", got.log)
+					"fix the problem and run it again with -key-file "+show.Argument(key)+"\n", got.log)
 
 				broken.Remove()
 				got = run(t, agent, "rotate-key", "-out", key)
@@ -155,7 +156,7 @@ func TestRotationIsRepeated(t *testing.T) {
 		got := run(t, agent, "rotate-key", "-out", keyFile)
 		assert.Equal(t, 2, got.code)
 		assert.Contains(t, got.out, keyFile+" already exists; choose another file or, "+
-			"if the rotation that wrote it was interrupted, use -key-file "+keyFile+" instead of -out\n")
+			"if the rotation that wrote it was interrupted, use -key-file "+show.Argument(keyFile)+" instead of -out\n")
 		key, err := readGossipKey(keyFile)
 		require.NoError(t, err)
 		assert.Equal(t, []nomad.Secret{key}, gossipKeys(t, agent))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/nomad-go/nomad"
@@ -138,11 +139,7 @@ func nodeRoutes(ctx context.Context, conn *connection, cluster *survey.Cluster, 
 	if len(nodeIDs) == 0 {
 		return nil, nil
 	}
-	filter, err := nodeFilter(nodeIDs)
-	if err != nil {
-		return nil, err
-	}
-	candidates, listErr := listNodes(ctx, conn, cluster, filter)
+	candidates, listErr := listNodes(ctx, conn, cluster, nodeFilter(nodeIDs))
 
 	selected := map[nodeStub]bool{}
 	for _, id := range nodeIDs {
@@ -171,22 +168,27 @@ func nodeRoutes(ctx context.Context, conn *connection, cluster *survey.Cluster, 
 
 // nodeFilter returns a filter expression that makes the servers list only the nodes which the values
 // of -node-id can select. The whole list would be megabytes in a large cluster.
-func nodeFilter(nodeIDs []string) (string, error) {
+func nodeFilter(nodeIDs []string) string {
 	var conditions []string
 	for _, id := range nodeIDs {
 		canBeID := strings.Trim(id, "-0123456789abcdef") == ""
 		switch {
-		case id == "" || strings.ContainsAny(id, "\"\\`"):
-			return "", fmt.Errorf("-node-id %q: want the name of a node, its ID or the beginning of its ID, or all", id)
 		case id == "all":
 			conditions = append(conditions, `Status != "down"`)
 		case canBeID:
 			conditions = append(conditions, `ID matches "^`+id+`"`, `Name == "`+id+`"`)
 		default:
-			conditions = append(conditions, `Name == "`+id+`"`)
+			conditions = append(conditions, "Name == "+filterString(id))
 		}
 	}
-	return strings.Join(conditions, " or "), nil
+	return strings.Join(conditions, " or ")
+}
+
+// filterString returns text as a string in a filter expression. Those have Go's escapes, but they end
+// at any quotation mark, and one that begins with a slash is taken for a JSON Pointer.
+func filterString(text string) string {
+	quoted := strconv.Quote(text)
+	return `"` + strings.NewReplacer(`\\`, `\\`, `\"`, `\x22`, "/", `\x2f`).Replace(quoted[1:len(quoted)-1]) + `"`
 }
 
 // listNodes returns the nodes of all regions that match a filter. If a region fails to list its

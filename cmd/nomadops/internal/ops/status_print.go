@@ -103,7 +103,7 @@ func printRegions(out *printer, regions []*survey.Region, nodeRemarks map[string
 				rows = append(rows, newServerRow(region, server))
 			case out.json && server.Problem != "":
 				// Without the server's object, nothing else would explain the exit code.
-				out.note("%s %s", server.Member.Name, server.Problem)
+				out.note("%s %s", show.Line(server.Member.Name), server.Problem)
 			}
 		}
 	}
@@ -171,7 +171,7 @@ func serverProblems(region *survey.Region) []string {
 	guessMayBeWrong := false
 	for _, server := range region.Servers {
 		if server.Problem != "" {
-			problems.add(server.Problem, server.Member.Name)
+			problems.add(server.Problem, show.Line(server.Member.Name))
 		}
 		isUnconfirmed := server.Guessed && server.Responds == survey.Unknown
 		if server.Member.Status == nomad.StatusAlive && isUnconfirmed && !rulesOutAddress(server.NotChecked) {

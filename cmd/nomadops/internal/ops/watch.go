@@ -11,6 +11,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
 	"github.com/nomad-go/nomad/watch"
 )
@@ -237,5 +238,5 @@ func (w *clusterWatcher) printProblemChange(server survey.RegionServer) {
 	w.problems[name] = server.Problem
 	now := time.Now()
 	event := map[string]any{"kind": "problem", "time": now, "server": name, "problem": server.Problem}
-	w.out.printResult(event, now.Format(time.RFC3339)+" "+name+" "+cmp.Or(server.Problem, "recovered"))
+	w.out.printResult(event, now.Format(time.RFC3339)+" "+show.Line(name)+" "+cmp.Or(server.Problem, "recovered"))
 }
