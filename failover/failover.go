@@ -37,7 +37,7 @@ import (
 // replaces config.Address, but a token, namespace or region in config takes precedence over an
 // option. A namespace that Nomad cannot have is an error. Like the official client, the result asks
 // for compressed responses. On a fast network, [nomad.WithCompression](false) makes it several times
-// faster.
+// faster. A file that config.TLSConfig names can have up to 4 MiB.
 //
 // The option [nomad.FromEnvironment] lets NOMAD_ADDR win over config.Address, and any TLS variable
 // then replaces all of config.TLSConfig.
@@ -139,7 +139,11 @@ func defaultHTTPClient(tlsConfig *api.TLSConfig) (*http.Client, error) {
 	base.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	base.ForceAttemptHTTP2 = false
 	client := &http.Client{Transport: base}
-	if err := api.ConfigureTLS(client, tlsConfig); err != nil {
+	loaded, err := readTLSFiles(tlsConfig)
+	if err != nil {
+		return nil, err
+	}
+	if err := api.ConfigureTLS(client, loaded); err != nil {
 		return nil, err
 	}
 	return client, nil

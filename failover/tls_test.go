@@ -1,6 +1,7 @@
 package failover_test
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
@@ -8,13 +9,18 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/failover"
 )
 
 // issue returns a certificate for a name with its chain. If issuer is nil, it signs itself.
@@ -90,4 +96,67 @@ func TestCertificatesOfWebSockets(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestFilesHaveALimit(t *testing.T) {
+	a := newAgent(t)
+	a.StartTLS()
+	cert, key := a.keyPair(t)
+	certFile, keyFile := writeFile(t, cert), writeFile(t, key)
+	padding := bytes.Repeat([]byte("\n"), 4<<20-len(cert))
+	atLimit := writeFile(t, slices.Concat(padding, cert))
+	large := writeFile(t, slices.Concat(padding, cert, []byte("\n")))
+	for _, config := range []api.TLSConfig{
+		{CACert: large},
+		{CAPath: filepath.Dir(large)},
+		{ClientCert: large, ClientKey: keyFile},
+		{ClientCert: certFile, ClientKey: large},
+	} {
+		_, err := failover.NewClient(&api.Config{Address: a.URL, TLSConfig: &config})
+		if want := large + ": the file is too large: the limit is 4 MiB"; err == nil || !strings.HasSuffix(err.Error(), want) {
+			t.Errorf("%+v: got %v; want %s", config, err, want)
+		}
+	}
+	// A file that another field overrides is not read.
+	for _, config := range []api.TLSConfig{
+		{CACert: atLimit, CAPath: filepath.Dir(large)},
+		{CACertPEM: cert, CAPath: filepath.Dir(large)},
+	} {
+		listJobs(t, newClient(t, &api.Config{Address: a.URL, TLSConfig: &config}))
+	}
+}
+
+// An empty file must not count as no file, which would mean the system's authorities or no
+// certificate.
+func TestFilesWithoutCertificates(t *testing.T) {
+	empty, text := writeFile(t, nil), writeFile(t, []byte("text"))
+	for _, config := range []api.TLSConfig{
+		{CACert: empty},
+		{CACert: text},
+		{CAPath: filepath.Dir(empty)},
+		{CAPath: filepath.Join(t.TempDir(), "missing")},
+		{ClientCert: empty, ClientKey: empty},
+	} {
+		_, got := failover.NewClient(&api.Config{Address: "https://127.0.0.1:1", TLSConfig: &config})
+		_, want := api.NewClient(&api.Config{Address: "https://127.0.0.1:1", TLSConfig: &config})
+		if got == nil || want == nil || got.Error() != want.Error() {
+			t.Errorf("%+v:\n got %v\nwant %v", config, got, want)
+		}
+	}
+}
+
+func TestFolderOfAuthorities(t *testing.T) {
+	a := newAgent(t)
+	a.StartTLS()
+	cert, _ := a.keyPair(t)
+	other := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: issue(t, "other", nil).Certificate[0]})
+	folder := t.TempDir()
+	err := os.CopyFS(folder, fstest.MapFS{
+		"a.pem":     {Data: bytes.TrimSpace(other)},
+		"sub/b.pem": {Data: cert},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	listJobs(t, newClient(t, &api.Config{Address: a.URL, TLSConfig: &api.TLSConfig{CAPath: folder}}))
 }

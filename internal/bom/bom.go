@@ -27,6 +27,9 @@ func NewReader(r io.Reader) io.Reader {
 }
 
 // ReadFile is like ReadAll for the file at path, with the limit MaxCredentialSize.
+//
+// The module failover calls it, and programs can combine that module with a later version of this
+// one, so the signature must not change.
 func ReadFile(path string) ([]byte, error) {
 	file, err := os.Open(path)
 	if err != nil {
