@@ -52,15 +52,21 @@ type part struct {
 	bytesLeft *atomic.Int64
 }
 
-// add appends bytes to the content without redacting them, so only the other add methods may call it.
-// A file may not grow beyond the space that remains for the other files, so that one huge file cannot
-// crowd out the rest.
-func (p *part) add(data []byte) error {
-	size := int64(len(data))
+// reserve takes the space for size more bytes of content from -max-size. A file may not grow beyond
+// the space that remains for the other files, so that one huge file cannot crowd out the rest.
+func (p *part) reserve(size int64) error {
 	left := p.bytesLeft.Add(-size)
 	if left < int64(p.content.Len())+size {
 		p.bytesLeft.Add(size)
 		return errors.New("the file is too large; raise -max-size")
+	}
+	return nil
+}
+
+// add appends bytes to the content without redacting them, so only the other add methods may call it.
+func (p *part) add(data []byte) error {
+	if err := p.reserve(int64(len(data))); err != nil {
+		return err
 	}
 	p.content.Write(data)
 	return nil
@@ -73,7 +79,7 @@ func (p *part) discard() {
 	p.Notes = nil
 }
 
-// addJSON encodes a value as JSON, redacts it, and appends it to the content.
+// addJSON encodes a value as JSON, redacts and indents it, and appends it to the content.
 func (p *part) addJSON(value any) error {
 	text, err := show.JSON(value, show.MemberNulls, jsontext.AllowDuplicateNames(true))
 	if err != nil {
@@ -83,7 +89,15 @@ func (p *part) addJSON(value any) error {
 	if err != nil {
 		return err
 	}
-	return p.add(text)
+	size, err := indentedSize(text)
+	if err != nil {
+		return err
+	}
+	if err := p.reserve(size); err != nil {
+		return err
+	}
+	p.content.Grow(int(size))
+	return writeIndented(&p.content, text)
 }
 
 // addEntry redacts a log entry and appends it to the content. Its time is converted to UTC, so that the

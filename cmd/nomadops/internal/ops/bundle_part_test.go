@@ -4,7 +4,10 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"runtime"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +63,39 @@ func TestBundleOfSparseResponses(t *testing.T) {
 		assert.Contains(t, files["cluster/members.json"], `"Addr": null`)
 		assert.Equal(t, "{\n  \"a\": 1,\n  \"a\": 2.50\n}\n", files["cluster/metrics.json"])
 	})
+}
+
+// TestBundleOfDeepJSON has a response of 18 KB that would have 160 MB with indentation.
+func TestBundleOfDeepJSON(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
+		agent.Inject(nomadtest.Status(200, nestedLists(9000)), nomadtest.On("/v1/jobs"))
+		agent.Inject(nomadtest.Status(200, nestedLists(100)), nomadtest.On("/v1/deployments"))
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		files, m, code := bundleOf(t, agent)
+		runtime.ReadMemStats(&after)
+		assert.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(150<<20))
+		assert.Equal(t, 1, code)
+		assert.Equal(t, namesByMessage{"the file is too large; raise -max-size": {"region global"}}, m.Problems)
+		assert.NotContains(t, files, "region/global/jobs.json")
+		assert.JSONEq(t, nestedLists(100), files["region/global/deployments.json"])
+	})
+}
+
+// TestJSONUsesItsIndentedSize checks the rule that a file may take half of the space that is left.
+func TestJSONUsesItsIndentedSize(t *testing.T) {
+	const want = "{\n  \"SecretID\": \"<redacted>\"\n}\n"
+	value := map[string]string{"SecretID": strings.Repeat("x", 1000)}
+	p := part{bytesLeft: new(atomic.Int64)}
+	p.bytesLeft.Store(int64(2*len(want) - 1))
+	assert.Error(t, p.addJSON(value))
+	assert.Zero(t, p.content.Len())
+
+	p.bytesLeft.Add(1)
+	assert.NoError(t, p.addJSON(value))
+	assert.Equal(t, want, p.content.String())
+	assert.Equal(t, int64(len(want)), p.bytesLeft.Load())
 }
 
 func TestBundleReportsFailedProfile(t *testing.T) {

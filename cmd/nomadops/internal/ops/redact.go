@@ -291,16 +291,22 @@ func isUserDefined(outer, name string) bool {
 	return outer == "Meta" || outer == "Env" || outer == "Labels" && !slices.Contains(metricLabels, name)
 }
 
-// json redacts and indents a JSON document. Metadata, environment variables and labels can contain
-// anything, so only their names are kept.
+// json redacts a JSON document, and returns it without indentation. Metadata, environment variables
+// and labels can contain anything, so only their names are kept.
 func (r redactor) json(document []byte) ([]byte, error) {
 	var b bytes.Buffer
 	options := []jsontext.Options{jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true)}
 	decoder := jsontext.NewDecoder(bytes.NewBuffer(document), options...)
-	encoder := jsontext.NewEncoder(&b, append(options, jsontext.WithIndent("  "))...)
-	// names is the stack of the object members that enclose the current token. An array adds nothing
+	encoder := jsontext.NewEncoder(&b, options...)
+	type member struct {
+		name string
+
+		// isAboutTasks is set for the member TaskStates, and for all members inside it.
+		isAboutTasks bool
+	}
+	// members is the stack of the object members that enclose the current token. An array adds nothing
 	// to the stack, so its elements are treated like a value of the member that holds the array.
-	names := []string{"", ""}
+	members := []member{{}, {}}
 	for {
 		kind, length := decoder.StackIndex(decoder.StackDepth())
 		token, err := decoder.ReadToken()
@@ -309,23 +315,24 @@ func (r redactor) json(document []byte) ([]byte, error) {
 		} else if err != nil {
 			return nil, err
 		}
-		outer := names[len(names)-2]
-		name := &names[len(names)-1]
+		outer := members[len(members)-2]
+		inner := &members[len(members)-1]
 		switch {
 		case token.Kind() == '{':
-			names = append(names, "")
+			members = append(members, member{})
 		case token.Kind() == '}':
-			names = names[:len(names)-1]
+			members = members[:len(members)-1]
 		case token.Kind() != '"':
 		case kind == '{' && length%2 == 0:
-			*name = token.String()
-			token = jsontext.String(r.text(*name))
-		case isUserDefined(outer, *name) && !show.IsHarmless(token.String()):
+			inner.name = token.String()
+			inner.isAboutTasks = outer.isAboutTasks || inner.name == "TaskStates"
+			token = jsontext.String(r.text(inner.name))
+		case isUserDefined(outer.name, inner.name) && !show.IsHarmless(token.String()):
 			token = jsontext.String(show.Mark)
-		case slices.Contains(names, "TaskStates"):
-			token = jsontext.String(r.taskValue(*name, token.String()))
+		case inner.isAboutTasks:
+			token = jsontext.String(r.taskValue(inner.name, token.String()))
 		default:
-			token = jsontext.String(r.value(*name, token.String()))
+			token = jsontext.String(r.value(inner.name, token.String()))
 		}
 		if err := encoder.WriteToken(token); err != nil {
 			return nil, err

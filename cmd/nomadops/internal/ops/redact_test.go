@@ -171,6 +171,14 @@ func TestRedactDocument(t *testing.T) {
 		`"TaskStates":{"token-service":{"State":"dead"}},"Env":null,"Name":"web"}]`, strings.Join(strings.Fields(string(got)), ""))
 }
 
+// TestRedactOnlyInsideTaskStates checks that the stricter rules for tasks end with that member.
+func TestRedactOnlyInsideTaskStates(t *testing.T) {
+	const document = `{"source":"a","TaskStates":[{"web":{"Events":[{"source":"XX"}]},"source":"XX"}],"Next":{"source":"b"},"source":"c"}`
+	got, err := redactor{}.json([]byte(document))
+	require.NoError(t, err)
+	assert.Equal(t, strings.ReplaceAll(document, "XX", "<redacted>")+"\n", string(got))
+}
+
 // TestRedactLog has secrets of several lines, and entries of a log in JSON.
 func TestRedactLog(t *testing.T) {
 	var lines multilineState
