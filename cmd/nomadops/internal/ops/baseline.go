@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -180,13 +181,36 @@ func saveBaseline(path string, replace bool, cluster *survey.Cluster, out *print
 				path, strings.Join(missing, ", "))
 		}
 	}
-	err := out.createFile(path, replace, func(w io.Writer) error {
-		encoder := json.NewEncoder(w)
-		encoder.SetIndent("", "  ")
-		return encoder.Encode(map[string]any{"created": time.Now().UTC(), "servers": configs, "version": baselineVersion})
+	text, err := encodeBaseline(configs)
+	if err != nil {
+		return fmt.Errorf("%s was not written: %w", path, err)
+	}
+	err = out.createFile(path, replace, func(w io.Writer) error {
+		_, err := w.Write(text)
+		return err
 	})
 	if err == nil && !isStandardOutput(path) {
 		out.note("wrote the baseline to %s", path)
 	}
 	return err
+}
+
+// encodeBaseline returns the text of a baseline, or an error if loadBaseline would refuse its size.
+func encodeBaseline(configs map[string]any) ([]byte, error) {
+	compact, err := json.Marshal(map[string]any{"created": time.Now().UTC(), "servers": configs, "version": baselineVersion})
+	if err != nil {
+		return nil, err
+	}
+	compact = append(compact, '\n')
+	size, err := indentedSize(compact)
+	if err != nil {
+		return nil, err
+	}
+	if size > maxBaselineSize {
+		return nil, fmt.Errorf("it would be larger than the %d MiB that -baseline can read; use -region to write a file for each region",
+			maxBaselineSize>>20)
+	}
+	var text bytes.Buffer
+	err = writeIndented(&text, compact)
+	return text.Bytes(), err
 }

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"encoding/json"
 	"fmt"
 	"math"
 	"os"
@@ -9,9 +10,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad/nomadtest"
 )
 
 // TestEditedBaseline changes the first place of a file that a pattern matches. LINE stands for the number of its line.
@@ -47,6 +51,49 @@ func TestEditedBaseline(t *testing.T) {
 		assert.Equal(t, test.code, got.code, test.by)
 		matches(t, got.out+got.log, strings.Replace(test.want, "LINE", fmt.Sprint(1+strings.Count(before, "\n")), 1))
 	}
+}
+
+func TestLimitOfBaseline(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it encodes and decodes 64 MiB several times")
+	}
+	synctest.Test(t, func(t *testing.T) { // The length of the file's timestamp must not change.
+		encode := func(padding int) ([]byte, error) {
+			return encodeBaseline(map[string]any{"server-1.global": map[string]any{"NodeName": strings.Repeat("x", padding)}})
+		}
+		text, err := encode(0)
+		require.NoError(t, err)
+		room := 64<<20 - len(text)
+		_, err = encode(room + 1)
+		require.ErrorContains(t, err, "it would be larger than the 64 MiB that -baseline can read")
+
+		text, err = encode(room)
+		require.NoError(t, err)
+		path := filepath.Join(t.TempDir(), "state.json")
+		require.NoError(t, os.WriteFile(path, text, 0o600))
+		_, err = loadBaseline(path, "", nil)
+		require.NoError(t, err)
+
+		require.NoError(t, os.Truncate(path, 64<<20+1))
+		_, err = loadBaseline(path, "", nil)
+		assert.EqualError(t, err, "read "+path+": the file is too large: the limit is 64 MiB")
+	})
+}
+
+// TestBaselineOfDeepSettings has a plugin whose configuration takes 18 MB for each server once it is indented.
+func TestBaselineOfDeepSettings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		plugins := json.RawMessage(`[{"Name":"deep","Config":{"lists":` + strings.Replace(nestedLists(3000), "[]", "[true]", 1) + `}}]`)
+		cluster := nomadtest.New(t, nomadtest.Servers(4, nomadtest.Config("Plugins", plugins)))
+		path := filepath.Join(t.TempDir(), "state.json")
+		require.NoError(t, os.WriteFile(path, []byte("old"), 0o600))
+		got := runAs(t, "nomadops", "diff", "-write", path, "-f", "-address", addresses(cluster))
+		assert.Equal(t, 2, got.code)
+		matches(t, got.log, `state.json was not written: it would be larger than the 64 MiB`)
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		assert.Equal(t, 3, len(text), "the old file is kept")
+	})
 }
 
 func FuzzBaseline(f *testing.F) {
