@@ -20,7 +20,8 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// maxBaselineSize is the size in bytes of the largest baseline.
+// maxBaselineSize is the size in bytes of the largest baseline. It also applies to -write, so that
+// every file that is written can be read again.
 const maxBaselineSize = 64 << 20
 
 // loadBaseline reads a file that diff -write has created, and returns nil if the path is empty. If
@@ -44,10 +45,10 @@ func loadBaseline(path string, region string, out *printer) (baseline, error) {
 		return nil, err
 	}
 	const maxWarnings = 5
-	for _, warning := range parser.warnings[:min(len(parser.warnings), maxWarnings)] {
-		out.note("%s", warning)
+	for _, setting := range parser.unknown[:min(len(parser.unknown), maxWarnings)] {
+		out.note("%s: %s is not a setting, and is not compared", parser.position(setting.at), setting.name)
 	}
-	if more := len(parser.warnings) - maxWarnings; more > 0 {
+	if more := len(parser.unknown) - maxWarnings; more > 0 {
 		out.note("%s: also ignored %s", path, plural(more, "other unknown setting"))
 	}
 	if region != "" {
@@ -62,8 +63,13 @@ type baselineParser struct {
 	path string
 	text []byte
 
-	// warnings has a line for each name in the file that is not a setting of Nomad.
-	warnings []string
+	unknown []unknownSetting
+}
+
+// An unknownSetting is a name in a baseline that is not a setting of Nomad.
+type unknownSetting struct {
+	name string
+	at   jsontext.Pointer
 }
 
 // exactIntegers makes the decoder store an integer as an int64, because the default of float64 would
@@ -165,12 +171,12 @@ func (p *baselineParser) decodeServer(tree map[string]any, at jsontext.Pointer) 
 
 	for _, pointer := range slices.Sorted(maps.Keys(rejected)) {
 		name := strings.ReplaceAll(strings.TrimPrefix(pointer, "/"), "/", ".")
-		position := p.position(at + jsontext.Pointer(pointer))
+		inFile := at + jsontext.Pointer(pointer)
 		if _, isUnknown := unknownNames[pointer]; !isUnknown {
 			return nil, fmt.Errorf("%s: %s cannot be %s; use a value of the type that -write saves for it",
-				position, name, show.Message(string(originals[pointer]), 60))
+				p.position(inFile), name, show.Message(string(originals[pointer]), 60))
 		}
-		p.warnings = append(p.warnings, fmt.Sprintf("%s: %s is not a setting, and is not compared", position, name))
+		p.unknown = append(p.unknown, unknownSetting{name, inFile})
 	}
 	return config, nil
 }
@@ -229,7 +235,8 @@ func replaceAt(tree any, pointer jsontext.Pointer, convert func(any) any) {
 	}
 }
 
-// position returns the file name and the line number of a value, such as state.json:12.
+// position returns the file name and the line number of a value, such as state.json:12. It scans
+// the file from its beginning, so call it only for a message that is printed.
 func (p *baselineParser) position(pointer jsontext.Pointer) string {
 	decoder := jsontext.NewDecoder(bytes.NewBuffer(p.text), jsontext.AllowInvalidUTF8(true))
 	for decoder.StackPointer() != pointer {

@@ -53,6 +53,20 @@ func TestEditedBaseline(t *testing.T) {
 	}
 }
 
+// TestManyUnknownSettings counts allocations, because they show the work without depending on the machine.
+func TestManyUnknownSettings(t *testing.T) {
+	allocations := func(servers int) float64 {
+		path := baselineWithUnknownSettings(t, servers)
+		agent := nomadtest.New(t).Agent("server-1")
+		return testing.AllocsPerRun(1, func() {
+			matches(t, run(t, agent, "diff", "-baseline", path).log,
+				`state.json:\d+: Unknown4 is not a setting, and is not compared$`,
+				fmt.Sprintf(`state.json: also ignored %d other unknown settings$`, 5*servers-5))
+		})
+	}
+	assert.Less(t, allocations(20), 12*allocations(2))
+}
+
 func TestLimitOfBaseline(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it encodes and decodes 64 MiB several times")
