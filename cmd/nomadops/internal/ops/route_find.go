@@ -53,12 +53,17 @@ func serverRoutes(ctx context.Context, conn *connection, cluster *survey.Cluster
 			return nil, err
 		}
 	}
+	// Choosing a client ranks all servers, so do that once for each region and not for each server.
+	clients := map[string]*nomad.Client{}
+	for _, region := range cluster.Regions {
+		clients[region.Name] = conn.clientFor(cluster, region.Name)
+	}
 	var routes []route
 	for _, id := range serverIDs {
 		found := false
 		for _, server := range allServers(cluster) {
 			if matchesServer(server.Member, id) || id == "leader" && server.Member.IsLeader(leader) {
-				routes = append(routes, routeToServer(ctx, conn, cluster, server))
+				routes = append(routes, routeToServer(ctx, conn, cluster, clients[server.Member.Region()], server))
 				found = true
 			}
 		}
@@ -70,8 +75,8 @@ func serverRoutes(ctx context.Context, conn *connection, cluster *survey.Cluster
 }
 
 // routeToServer returns a direct route if the server has responded at its own address, and otherwise
-// a route through another agent.
-func routeToServer(ctx context.Context, conn *connection, cluster *survey.Cluster, server survey.RegionServer) route {
+// a route through client, which must be the result of clientFor for the server's region.
+func routeToServer(ctx context.Context, conn *connection, cluster *survey.Cluster, client *nomad.Client, server survey.RegionServer) route {
 	member := server.Member
 	r := route{
 		name:    member.Name,
@@ -79,7 +84,7 @@ func routeToServer(ctx context.Context, conn *connection, cluster *survey.Cluste
 		role:    nomad.RoleServer,
 		region:  member.Region(),
 		status:  string(member.Status),
-		client:  conn.clientFor(cluster, member.Region()),
+		client:  client,
 		target:  nomad.OnServer(member.Name),
 	}
 	if server.Responds != survey.Yes {
@@ -116,7 +121,7 @@ func findServerAgain(ctx context.Context, conn *connection, name string) (route,
 	}
 	for _, server := range allServers(cluster) {
 		if server.Member.Name == name {
-			return routeToServer(ctx, conn, cluster, server), true
+			return routeToServer(ctx, conn, cluster, conn.clientFor(cluster, server.Member.Region()), server), true
 		}
 	}
 	return route{}, false
