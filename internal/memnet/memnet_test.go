@@ -7,7 +7,9 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -92,6 +94,35 @@ func TestAddresses(t *testing.T) {
 	Release(address)
 	_, err = dial(t.Context(), "tcp", address)
 	require.ErrorIs(t, err, errNext)
+}
+
+// TestCloseWhileAccepting lets Close and Accept compete for the pending connections. If Close waited
+// for one that Accept has taken, synctest would report a deadlock.
+func TestCloseWhileAccepting(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	synctest.Test(t, func(t *testing.T) {
+		defer Release(address)
+		for range 10_000 {
+			l, err := Listen("tcp", address)
+			require.NoError(t, err)
+			for range 32 {
+				_, err := dial(t.Context(), "tcp", address)
+				require.NoError(t, err)
+			}
+			var running sync.WaitGroup
+			var isClosed atomic.Bool
+			running.Go(func() {
+				running.Go(func() {
+					assert.NoError(t, l.Close())
+					isClosed.Store(true)
+				})
+				for !isClosed.Load() && len(l.pending) > 0 {
+					l.Accept()
+				}
+			})
+			running.Wait()
+		}
+	})
 }
 
 // TestDialWithoutNext dials an address that has been released, as a probe can when its test has ended.
