@@ -1,7 +1,6 @@
 package nomadtest
 
 import (
-	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -383,9 +382,7 @@ func (c *cutter) finish() {
 // reset closes the connection behind w with a TCP reset, and aborts the handler.
 func reset(w http.ResponseWriter) {
 	if conn := hijack(w); conn != nil {
-		if t, ok := conn.(*tls.Conn); ok {
-			conn = t.NetConn()
-		}
+		conn = socketOf(conn)
 		if t, ok := conn.(interface{ SetLinger(seconds int) error }); ok {
 			t.SetLinger(0)
 		}

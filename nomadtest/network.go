@@ -3,6 +3,7 @@ package nomadtest
 import (
 	"compress/flate"
 	"compress/gzip"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -118,6 +119,25 @@ func (l *connLimit) remove(conn net.Conn) {
 		delete(l.conns, conn)
 		l.count[host]--
 	}
+}
+
+// breakConnections closes the sockets of all open connections, as a crash would. http.Server.Close
+// would first send TLS's closing alert, and wait up to 5 s if unread data has filled the buffer. It
+// holds a mutex meanwhile, which can stop the clock of a synctest bubble for good.
+func (l *connLimit) breakConnections() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for conn := range l.conns {
+		socketOf(conn).Close()
+	}
+}
+
+// socketOf returns the connection below TLS, or conn itself if it does not use TLS.
+func socketOf(conn net.Conn) net.Conn {
+	if secure, ok := conn.(*tls.Conn); ok {
+		return secure.NetConn()
+	}
+	return conn
 }
 
 // A wrappedWriter is embedded by types that wrap an http.ResponseWriter. It makes them implement
