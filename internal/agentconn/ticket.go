@@ -24,10 +24,6 @@ type Ticket struct {
 	// gives up on a full agent after maxWaitAlternative.
 	SkipsQueue bool
 
-	// IsBackgroundProbe marks a probe that is not a part of any call. It matters only at the end of
-	// a test; see agent.pauseAfterTest.
-	IsBackgroundProbe bool
-
 	state atomic.Int32
 
 	// awaitsTurn is set while the request's dial is waiting for its turn at a full agent.

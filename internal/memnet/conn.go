@@ -23,13 +23,7 @@ type Conn struct {
 	// closed is set at the start of Close, so that no Write succeeds after a Read has reported the
 	// close.
 	closed atomic.Bool
-
-	testOver <-chan struct{}
 }
-
-// TestOver returns the channel that was given to ListenInTest for the address that c was dialed to.
-// Package agentconn looks for this method, because it cannot import this package.
-func (c *Conn) TestOver() <-chan struct{} { return c.testOver }
 
 // flow is what one side writes and the other reads.
 type flow struct {

@@ -125,6 +125,46 @@ func TestCloseWhileAccepting(t *testing.T) {
 	})
 }
 
+func TestRetire(t *testing.T) {
+	// Another bubble, and code outside of bubbles, may use the address for something else.
+	isFree := func(t *testing.T) {
+		assert.Nil(t, contextOf(address))
+		_, err := dial(t.Context(), "tcp", address)
+		assert.ErrorIs(t, err, errNext)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		l, err := Listen("tcp", address)
+		require.NoError(t, err)
+		ctx := contextOf(address)
+		require.NotNil(t, ctx, "the bubble was not found in the stack trace")
+		require.NoError(t, l.Close())
+		l, err = Listen("tcp", address)
+		require.NoError(t, err)
+		Retire(address) // has no effect while a listener uses the address
+		require.NoError(t, l.Close())
+		require.NoError(t, ctx.Err())
+
+		Retire(address)
+		require.Error(t, ctx.Err())
+		_, err = dial(t.Context(), "tcp", address)
+		require.ErrorIs(t, err, syscall.ECONNREFUSED)
+
+		l, err = Listen("tcp", address)
+		require.NoError(t, err)
+		require.NoError(t, contextOf(address).Err(), "a new agent gets a new context")
+		require.NoError(t, l.Close())
+		Retire(address)
+	})
+	synctest.Test(t, isFree)
+	isFree(t)
+
+	l, err := Listen("tcp", address)
+	require.NoError(t, err)
+	require.NoError(t, l.Close())
+	Retire(address)
+	isFree(t)
+}
+
 // TestDialWithoutNext dials an address that has been released, as a probe can when its test has ended.
 func TestDialWithoutNext(t *testing.T) {
 	l, err := Listen("tcp", address)

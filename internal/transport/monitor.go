@@ -158,9 +158,7 @@ func (m *monitor) start(probe *probe, run func() error, apply func()) {
 	}
 	probe.isRunning = true
 	probe.began = time.Now()
-	end := m.noteRunning()
 	go func() {
-		defer end()
 		err := run()
 		m.mu.Lock()
 		defer m.mu.Unlock()
