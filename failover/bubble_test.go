@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -38,6 +39,29 @@ func TestBubbleEndsAfterResets(t *testing.T) {
 			if !slices.ContainsFunc(first.Requests(), func(r nomadtest.Request) bool { return r.Fault }) {
 				t.Error("no request was reset")
 			}
+		})
+	}
+}
+
+// Concurrent calls with TLS leave dials behind that are still in their handshake when the test ends.
+// The agent's end breaks such a handshake, which makes the next dial pause.
+func TestBubbleEndsAfterConcurrentHandshakes(t *testing.T) {
+	for range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.MutualTLS())
+			addresses := []string{cluster.URL("server-1"), cluster.URL("server-2"), cluster.URL("server-3")}
+			// Without compression, the calls are quick enough to overtake the handshakes.
+			client := newClient(t, &api.Config{Address: strings.Join(addresses, ",")},
+				nomad.WithTLS(cluster.TLS()), nomad.WithCompression(false))
+			var calls sync.WaitGroup
+			for range 10 {
+				calls.Go(func() {
+					if _, err := client.Agent().Members(); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			calls.Wait()
 		})
 	}
 }
