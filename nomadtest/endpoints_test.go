@@ -134,7 +134,7 @@ func TestNotImitated(t *testing.T) {
 		switch status {
 		case "501":
 			assert.Equal(t, "nomadtest does not imitate "+request+". Give the agent a response: "+
-				"agent.Inject(nomadtest.Status(200, `{}`), nomadtest.On(\""+path+"\"))", body)
+				"agent.Inject(nomadtest.Status(200, `{}`), nomadtest.On(\""+request+"\"))", body)
 		case "404":
 			assert.Empty(t, body, request)
 		}

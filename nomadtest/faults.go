@@ -22,7 +22,7 @@ type Fault func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc)
 type Injection struct {
 	owner     *faults
 	fault     Fault
-	endpoints []string
+	patterns  []pattern
 	remaining int           // number of requests left to affect; -1 means no limit
 	duration  time.Duration // how long the fault lasts; 0 means no limit
 	until     time.Time     // when the fault ends; the zero time means never
@@ -38,20 +38,45 @@ type FaultOption func(*Injection)
 //
 // An endpoint is either a path relative to /v1/agent/, such as "members" or "keyring/list", or an
 // absolute path, such as "/v1/status/leader". A path that ends in a slash, such as "pprof/",
-// matches everything below it. On panics if a path below /v1/agent/ is not a known endpoint.
+// matches everything below it.
+//
+// A method and a space may precede the path, as in "PUT /v1/jobs". The fault then applies only to
+// requests with exactly that method, although Nomad treats PUT and POST alike.
+//
+// On panics if the method is unknown, or if a path below /v1/agent/ is not a known endpoint.
 func On(endpoints ...string) FaultOption {
+	var patterns []pattern
 	for _, endpoint := range endpoints {
-		checkEndpoint(endpoint)
+		patterns = append(patterns, parsePattern(endpoint))
 	}
-	return func(i *Injection) { i.endpoints = append(i.endpoints, endpoints...) }
+	return func(i *Injection) { i.patterns = append(i.patterns, patterns...) }
 }
 
-// checkEndpoint panics if endpoint is an unknown path below /v1/agent/. It accepts any other
-// absolute path.
-func checkEndpoint(endpoint string) {
-	name := strings.TrimPrefix(endpoint, endpointPrefix)
+// A pattern selects the requests for one argument of On.
+type pattern struct {
+	method string // empty for any method
+	path   string // always absolute
+}
+
+// httpMethods lists the methods that On accepts.
+var httpMethods = []string{
+	http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete, http.MethodOptions,
+}
+
+// parsePattern parses an argument of On. It panics for an unknown method or an unknown path below
+// /v1/agent/, and accepts any other absolute path.
+func parsePattern(endpoint string) pattern {
+	method, path, hasMethod := strings.Cut(endpoint, " ")
+	// An absolute path can contain a space, for example in the ID of a job.
+	if !hasMethod || strings.HasPrefix(endpoint, "/") {
+		method = ""
+		path = endpoint
+	} else if !slices.Contains(httpMethods, method) {
+		panic(fmt.Sprintf("nomadtest: On(%q): want one of the methods %s before the space", endpoint, strings.Join(httpMethods, ", ")))
+	}
+	name := strings.TrimPrefix(path, endpointPrefix)
 	if strings.HasPrefix(name, "/") {
-		return
+		return pattern{method: method, path: path}
 	}
 	names := endpointNames()
 	if name == "" || !slices.ContainsFunc(names, func(known string) bool {
@@ -59,6 +84,14 @@ func checkEndpoint(endpoint string) {
 	}) {
 		panic(fmt.Sprintf("nomadtest: On(%q): want a path that begins with a slash, or one of %s", endpoint, strings.Join(names, ", ")))
 	}
+	return pattern{method: method, path: endpointPrefix + name}
+}
+
+func (p pattern) matches(r *http.Request) bool {
+	if p.method != "" && p.method != r.Method {
+		return false
+	}
+	return r.URL.Path == p.path || strings.HasSuffix(p.path, "/") && strings.HasPrefix(r.URL.Path, p.path)
 }
 
 // Times limits a fault to the next n requests that it applies to. It panics if n is less than 1.
@@ -132,17 +165,17 @@ func (i *Injection) Hits() int {
 	return i.hits
 }
 
-// isInjectedFor reports whether a fault was injected with an On option that matches path.
-func (all *faults) isInjectedFor(path string) bool {
+// isInjectedFor reports whether a fault was injected with an On option that matches r.
+func (all *faults) isInjectedFor(r *http.Request) bool {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	return slices.ContainsFunc(all.injections, func(i *Injection) bool { return len(i.endpoints) > 0 && i.appliesTo(path) })
+	return slices.ContainsFunc(all.injections, func(i *Injection) bool { return len(i.patterns) > 0 && i.appliesTo(r) })
 }
 
 // hit reports whether the fault applies to a request, and counts it if so.
 func (i *Injection) hit(r *http.Request) bool {
 	isOver := i.remaining == 0 || !i.until.IsZero() && !time.Now().Before(i.until)
-	if isOver || !i.appliesTo(r.URL.Path) {
+	if isOver || !i.appliesTo(r) {
 		return false
 	}
 	if isProbe(r) {
@@ -161,13 +194,8 @@ func (i *Injection) hit(r *http.Request) bool {
 	return true
 }
 
-func (i *Injection) appliesTo(path string) bool {
-	return len(i.endpoints) == 0 || slices.ContainsFunc(i.endpoints, func(want string) bool {
-		if !strings.HasPrefix(want, "/") {
-			want = endpointPrefix + want
-		}
-		return path == want || strings.HasSuffix(want, "/") && strings.HasPrefix(path, want)
-	})
+func (i *Injection) appliesTo(r *http.Request) bool {
+	return len(i.patterns) == 0 || slices.ContainsFunc(i.patterns, func(p pattern) bool { return p.matches(r) })
 }
 
 // apply runs a request through the faults that apply to it, and then through the agent's handler.
@@ -210,7 +238,7 @@ func Delay(d time.Duration) Fault {
 // plain text otherwise. A test can use it to make an agent return its own data:
 //
 //	jobs := `[{"ID": "web", "Status": "running"}]`
-//	agent.Inject(nomadtest.Status(200, jobs), nomadtest.On("/v1/jobs"))
+//	agent.Inject(nomadtest.Status(200, jobs), nomadtest.On("GET /v1/jobs"))
 func Status(status int, body string) Fault {
 	panicUnless(status >= 200 && status <= 599, "Status(%d): want 200 to 599", status)
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) {

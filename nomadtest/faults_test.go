@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -340,5 +341,24 @@ func TestFaultsOfWrites(t *testing.T) {
 			time.Sleep(time.Hour)
 			assert.Equal(t, c.workers, get(t, client.Agent.SchedulerConfig).NumSchedulers, name)
 		})
+	}
+}
+
+func TestOnWithMethod(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(1), nomadtest.ClientAgents(1))
+	agent := cluster.Agent("server-1")
+	const marker = http.StatusTeapot
+	agent.Inject(nomadtest.Status(marker, ""), nomadtest.On("PUT /v1/jobs", "DELETE /v1/job/", "GET members", "POST /v1/var/a b", "/v1/var/c d"))
+	cluster.Agent("client-1").Inject(nomadtest.Status(marker, ""), nomadtest.On("GET /v1/client/fs/ls/"))
+	for request, want := range map[string]int{
+		"PUT /v1/jobs": marker, "GET /v1/jobs": 200, "POST /v1/jobs": 501,
+		"DELETE /v1/job/web": marker, "GET /v1/job/web": 404,
+		"GET /v1/agent/members": marker, "PUT /v1/agent/members": 405,
+		"POST /v1/var/a%20b": marker, "GET /v1/var/c%20d": marker,
+		"GET /v1/client/fs/ls/x": marker, "PUT /v1/client/fs/ls/x": 501,
+	} {
+		method, path, _ := strings.Cut(request, " ")
+		status, _, _ := exchange(t, method, agent.URL()+path, "X-Nomad-Token", "")
+		assert.Equal(t, strconv.Itoa(want), status, request)
 	}
 }

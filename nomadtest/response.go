@@ -59,10 +59,12 @@ var errNoEndpoint = errorf(404, "")
 
 // notImitated returns the response to a request that this package does not simulate. The status is
 // 501 rather than 404, because a program would take 404 to mean that the requested object does not
-// exist.
+// exist. The advice includes the method, so that a response for a write does not replace the list that
+// has the same path.
 func notImitated(r *http.Request) error {
-	return errorf(http.StatusNotImplemented, "nomadtest does not imitate %s %s. Give the agent a response: "+
-		"agent.Inject(nomadtest.Status(200, `{}`), nomadtest.On(%q))", r.Method, r.URL.Path, r.URL.Path)
+	request := r.Method + " " + r.URL.Path
+	return errorf(http.StatusNotImplemented, "nomadtest does not imitate %s. Give the agent a response: "+
+		"agent.Inject(nomadtest.Status(200, `{}`), nomadtest.On(%q))", request, request)
 }
 
 var (
