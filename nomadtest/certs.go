@@ -8,12 +8,15 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"fmt"
 	"math/big"
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/nomad-go/nomad"
 )
@@ -63,6 +66,15 @@ func (a *authority) template(name string) *x509.Certificate {
 		NotBefore:    time.Now().Add(-time.Hour),
 		NotAfter:     time.Now().AddDate(10, 0, 0),
 	}
+}
+
+// checkCertificateName returns an error if the agent uses TLS, and its region cannot be a part of the
+// name in its certificate.
+func (s *spec) checkCertificateName() error {
+	if s.tls && strings.ContainsFunc(s.region, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return fmt.Errorf("Region(%q): with TLS, the region must be ASCII, because it is a part of the DNS name in the agent's certificate", s.region)
+	}
+	return nil
 }
 
 // issue returns a new certificate for name and its private key, both PEM-encoded.

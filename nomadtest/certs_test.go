@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net/http"
+	"os"
 	"sync"
 	"testing"
 
@@ -75,4 +76,24 @@ func TestRotationRefusesAUsedClient(t *testing.T) {
 	cluster.RotateTLS()
 	_, err = client.Agent.Members(t.Context())
 	assert.ErrorAs(t, err, new(*tls.CertificateVerificationError))
+}
+
+func TestNamesOutsideASCII(t *testing.T) {
+	const reason = `Region("zürich"): with TLS, the region must be ASCII, because it is a part of the DNS name in the agent's certificate`
+	assert.PanicsWithValue(t, "nomadtest: "+reason, func() { NewCluster(Region("zürich"), MutualTLS()) })
+
+	program, err := os.Executable() // It is never started.
+	require.NoError(t, err)
+	t.Setenv("NOMAD_BIN", program)
+	_, err = StartProcess(t.Context(), Servers(1, Region("zürich"), TLS()))
+	assert.EqualError(t, err, "nomadtest: StartProcess: "+reason)
+
+	// Certificates contain no other name, and a region without TLS needs none.
+	cluster := New(t, Servers(1, Names("größe"), Datacenter("東京"), MutualTLS()), Servers(1, Region("zürich")))
+	assert.PanicsWithValue(t, "nomadtest: "+reason, func() { cluster.AddClientAgent("worker", Region("zürich"), TLS()) })
+	require.Len(t, cluster.Agents(), 2)
+	for _, agent := range cluster.Agents() {
+		_, err := agent.Client().Agent.Self(t.Context())
+		assert.NoError(t, err, agent.Name())
+	}
 }
