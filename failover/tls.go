@@ -63,15 +63,15 @@ func readAuthoritiesIn(folder string) ([]byte, error) {
 	return all, err
 }
 
-// readAuthorities reads a file that must contain a certificate. Its errors begin with prefix, and
-// are worded like those of the official client.
+// readAuthorities reads a file that must contain a certificate. Its errors begin with prefix,
+// so that a program sees the same beginning as with the official client.
 func readAuthorities(prefix, path string) ([]byte, error) {
 	text, err := bom.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", prefix, err)
 	}
 	if !x509.NewCertPool().AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s: Couldn't parse PEM in: %s", prefix, path)
+		return nil, fmt.Errorf("%s: %s has no PEM certificate", prefix, path)
 	}
 	return text, nil
 }

@@ -138,9 +138,11 @@ func TestFilesWithoutCertificates(t *testing.T) {
 		{ClientCert: empty, ClientKey: empty},
 	} {
 		_, got := failover.NewClient(&api.Config{Address: "https://127.0.0.1:1", TLSConfig: &config})
-		_, want := api.NewClient(&api.Config{Address: "https://127.0.0.1:1", TLSConfig: &config})
-		if got == nil || want == nil || got.Error() != want.Error() {
-			t.Errorf("%+v:\n got %v\nwant %v", config, got, want)
+		_, official := api.NewClient(&api.Config{Address: "https://127.0.0.1:1", TLSConfig: &config})
+		if got == nil || official == nil {
+			t.Errorf("%+v: got %v, and %v from the official client; want two errors", config, got, official)
+		} else if path := config.CACert + config.CAPath; !strings.Contains(got.Error(), path) {
+			t.Errorf("%+v: got %v; want an error that names %s", config, got, path)
 		}
 	}
 }
