@@ -67,7 +67,7 @@ func newControl(cluster *nomadtest.Cluster, region string) http.Handler {
 	handle("PUT /partition", c.partition)
 	handle("PUT /heal", c.heal)
 	handle("/", func(r *http.Request) (any, error) {
-		return nil, fmt.Errorf("no request %s %s: docs/testing.md lists the requests", r.Method, r.URL.Path)
+		return nil, fmt.Errorf("no request %s %s: go doc github.com/nomad-go/nomad/nomadtest/cmd/nomadtest lists the requests", r.Method, r.URL.Path)
 	})
 	return mux
 }

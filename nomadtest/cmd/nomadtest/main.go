@@ -6,10 +6,48 @@
 // It prints the agents' addresses as one line of JSON, and runs until it is interrupted. If the
 // process that started it reads that line through a pipe, it also exits when that process does,
 // except on Windows. The line includes a control address, through which tests can stop and start
-// agents, partition them and inject faults. See docs/testing.md.
+// agents, partition them and inject faults. docs/testing.md has an example in Python.
 //
 // The exit code is 2 if the arguments are invalid, the cluster could not be started or the output
 // could not be written. Otherwise it is 0.
+//
+// # Control requests
+//
+//	GET /agents                 lists the agents
+//	PUT /agents/NAME/stop       crashes an agent
+//	PUT /agents/NAME/start      starts it again
+//	PUT /agents/NAME/leave      stops it gracefully
+//	PUT /agents/NAME/take-lead  makes it the leader
+//	GET /agents/NAME/requests   lists the requests that it has received
+//	PUT /partition              cuts agents off from the others: {"agents": ["server-3"]}
+//	PUT /heal                   heals all partitions
+//	PUT /tokens                 adds a token, and returns it as "token": {"rights": ["agent:read"]}
+//	DELETE /tokens/TOKEN        revokes a token
+//	PUT /agents/NAME/faults     injects the fault in the body, and returns its "id"
+//	GET /faults                 lists the faults
+//	DELETE /faults/ID           removes a fault
+//
+// # Faults
+//
+// A fault is a JSON object:
+//
+//	{"fault": "status", "status": 503, "body": "later", "endpoints": ["members"], "times": 2}
+//
+// These are the values of "fault", their other fields, and what the agent then does:
+//
+//	status       status, body  responds with this status and body
+//	redirect     location      redirects with status 307
+//	delay        delay         handles the request after the delay, such as "1.5s"
+//	drip         bytes, delay  sends that many bytes at a time, and pauses after each chunk
+//	reset                      resets the connection
+//	garbage                    sends something that is not HTTP
+//	stall                      never responds
+//	reset-after  bytes         resets the connection after that many bytes of the body
+//	truncate     bytes         closes the connection after that many bytes of the body
+//	stall-after  bytes         goes silent after that many bytes of the body
+//
+// The fields "endpoints", "times", "for" (a duration) and "share" (0 to 1) limit which requests a
+// fault affects. An endpoint can include a method, as in "PUT /v1/jobs".
 package main
 
 import (

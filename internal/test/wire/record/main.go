@@ -1,9 +1,17 @@
 // Record sends the requests of the newest recording to real agents of another version of Nomad, and writes their responses
 // in the same form:
 //
-//	NOMAD_BIN=/path/to/nomad go run ./internal/test/wire/record
+//	NOMAD_BIN=/path/to/nomad go run ./internal/test/wire/record   # starts agents on loopback, and takes about two minutes
+//	go generate ./nomadtest                                       # updates what agents in memory report about themselves
+//	go test -run Recorded ./...                                   # lists the differences
+//
+// Then add new settings to package agentconfig, and change what else is different in package nomadtest.
+// Record replaces what describes your machine, but read the new file before you commit it.
 //
 // With -self it records only what a server reports of itself, which is all that package nomadtest takes from a recording.
+// That is enough for a version that is not the newest.
+//
+// To test with recordings that are not in this repository, put them into a folder and name it in NOMAD_RECORDINGS.
 package main
 
 import (
