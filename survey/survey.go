@@ -1,9 +1,10 @@
 // Package survey checks the state of a whole cluster, by asking all of its agents and comparing their responses.
 //
-//   - [Nodes] returns every client node of a region with its status and health.
-//   - [WaitUntilSafeToStop] waits until the next server may be stopped in a rolling restart.
-//   - [Look] finds the leader of each region, the problems of each server, and how many more servers can fail.
-//   - [Run] asks every server of a gossip pool for its health and its view of the pool.
+//   - Who leads, what is wrong with each server, and how many more can fail? Use [Look].
+//   - May I stop a server now? Use [WaitUntilSafeToStop], or [LookUntilSafeToStop] to also see the result.
+//   - Do all servers see the same members, and have the same settings? Use [Run].
+//   - Is every client node ready and healthy? Use [Nodes].
+//   - What does one particular agent say? Use [Direct] to get a Client for it.
 //
 // This checks the health of every agent:
 //
