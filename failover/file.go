@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -27,6 +28,40 @@ func readsFile(req *http.Request) bool {
 // A nodeAddress is the scheme and the host of a node's HTTP API.
 type nodeAddress struct{ scheme, host string }
 
+// divertedFiles holds the nodes of the requests for files, from the refusal of each request until the
+// official client repeats it. The key is the request's path. That has the ID of the allocation, so
+// concurrent requests with one path have the same node, and each of them needs an entry.
+type divertedFiles struct {
+	mu    sync.Mutex
+	nodes map[string][]nodeAddress
+}
+
+func (d *divertedFiles) add(path string, node nodeAddress) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.nodes == nil {
+		d.nodes = map[string][]nodeAddress{}
+	}
+	d.nodes[path] = append(d.nodes[path], node)
+}
+
+// take removes and returns the latest entry for a path.
+func (d *divertedFiles) take(path string) (node nodeAddress, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	nodes := d.nodes[path]
+	if len(nodes) == 0 {
+		return nodeAddress{}, false
+	}
+	last := len(nodes) - 1
+	if last == 0 {
+		delete(d.nodes, path)
+	} else {
+		d.nodes[path] = nodes[:last]
+	}
+	return nodes[last], true
+}
+
 // divertFile refuses a request for a file that would bypass RoundTrip, and remembers its node. It lets
 // the request pass if its repetition would bypass RoundTrip too.
 func (t *transport) divertFile(req *http.Request, canFallBack bool) error {
@@ -34,7 +69,7 @@ func (t *transport) divertFile(req *http.Request, canFallBack bool) error {
 		return nil
 	}
 	if !isFor(req.URL, t.first) {
-		t.nodeOfFile.Store(req.URL.Path, nodeAddress{req.URL.Scheme, req.URL.Host})
+		t.diverted.add(req.URL.Path, nodeAddress{req.URL.Scheme, req.URL.Host})
 	}
 	return askAgent(errNeedsCheck)
 }
@@ -42,12 +77,10 @@ func (t *transport) divertFile(req *http.Request, canFallBack bool) error {
 // readFromNode sends a request for a file to the node for which the official client had meant it. It
 // returns nil if there is no such node or it does not send the file, so that the agent must be asked.
 func (t *transport) readFromNode(req *http.Request) *http.Response {
-	// The path has the ID of the allocation, so concurrent requests with that path have the same node.
-	stored, ok := t.nodeOfFile.LoadAndDelete(req.URL.Path)
+	node, ok := t.diverted.take(req.URL.Path)
 	if !ok {
 		return nil
 	}
-	node := stored.(nodeAddress)
 
 	ctx, cancel := context.WithCancel(req.Context())
 	if timeout := api.ClientConnTimeout; timeout > 0 {

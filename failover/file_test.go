@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -144,4 +145,24 @@ func TestFilesOfNodeClientAreChecked(t *testing.T) {
 			t.Errorf("the missing file has the content %q", got)
 		}
 	}
+}
+
+// The requests for the files of one allocation have the same path.
+func TestConcurrentFilesComeFromTheNode(t *testing.T) {
+	defer func(original time.Duration) { api.ClientConnTimeout = original }(api.ClientConnTimeout)
+	api.ClientConnTimeout = time.Minute // A busy machine can need more than the default.
+	a, _ := startFileServers(t)
+	client := newClient(t, &api.Config{Address: a.URL})
+	var readers sync.WaitGroup
+	for range 16 {
+		readers.Go(func() {
+			for range 50 {
+				if got, err := readFile(client, "file"); got != "from node" || err != nil {
+					t.Errorf("the file = %q, %v; want it from the node", got, err)
+					return
+				}
+			}
+		})
+	}
+	readers.Wait()
 }

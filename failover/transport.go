@@ -37,9 +37,7 @@ type transport struct {
 	first  *url.URL     // the first address, which stands for the agent in use
 	policy directPolicy
 
-	// nodeOfFile maps the path of a request for a file to a nodeAddress, from the refusal of that
-	// request until the official client repeats it.
-	nodeOfFile sync.Map
+	diverted divertedFiles
 
 	// clonedFor holds the hosts of the clients from GetNodeClientWithTimeout, whose requests all bypass
 	// RoundTrip.
@@ -117,7 +115,7 @@ func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	}
 	next := cmp.Or(t.direct.Transport, http.DefaultTransport)
 	if readsFile(req) {
-		t.nodeOfFile.Delete(req.URL.Path) // A client from GetNodeClient falls back to its own node.
+		t.diverted.take(req.URL.Path) // A client from GetNodeClient falls back to its own node.
 		next = t.nodes.Transport
 	}
 	res, err := next.RoundTrip(req)
