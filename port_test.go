@@ -1,6 +1,7 @@
 package nomad_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -41,6 +42,11 @@ func TestAddressWithAnotherPort(t *testing.T) {
 				return err
 			}
 			assert.Regexp(t, want, call())
+
+			canceled, cancel := context.WithCancel(t.Context())
+			cancel()
+			_, err = client.Agent.Self(canceled)
+			assert.Regexp(t, "context canceled$", err)
 
 			// Once an agent has responded there, the port is known to be right.
 			agent.isOn = true
