@@ -102,7 +102,7 @@ func (w *Watchdog) Stop() {
 // A cause is the reason why this library, as opposed to the program, canceled a request's context.
 type cause struct {
 	// err is context.DeadlineExceeded, ErrStreamStalled, ErrClosed, errAgentSwitched, errNewLeader,
-	// or the refusal of connections.withCluster.
+	// or the refusal of monitor.withCluster.
 	err error
 
 	// limit is the timeout that expired, if any.
