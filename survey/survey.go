@@ -35,6 +35,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/transport"
@@ -43,7 +44,7 @@ import (
 // Run asks each server that the Client's agent knows for its health and its view of the gossip pool, and compares the responses.
 //
 // It also asks the servers that have failed or left. If such a server responds, it is running but cut off from the others. A server that
-// has left gets at most 2 s, and is in Report.Servers only if it responds.
+// has left gets at most 2 s or half of the remaining time, and is in Report.Servers only if it responds.
 //
 // An error that concerns one server is in Server.Err. It is ErrInvalidResponse if a different server responds at the address. Run fails
 // without a Report if Members fails, and with ErrInvalidArgument if an option cannot be used. If the context ends, Run returns the
@@ -164,8 +165,12 @@ func (r *Report) collectServers(ctx context.Context, coll *collector, targets []
 func (c *collector) probeMember(ctx context.Context, server target) observation {
 	if hasLeft(server.member) {
 		server.ignoresOthers = true // Its address may have passed to another cluster that has no leader yet.
+		limit := c.gracePeriod()
+		if deadline, ok := ctx.Deadline(); ok {
+			limit = min(limit, time.Until(deadline)/2)
+		}
 		var cancel context.CancelFunc
-		ctx, cancel = transport.WithUncountedTimeout(ctx, c.gracePeriod())
+		ctx, cancel = transport.WithUncountedTimeout(ctx, limit)
 		defer cancel()
 	}
 	return c.probeGuesses(ctx, server)

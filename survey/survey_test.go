@@ -719,3 +719,25 @@ func TestNoTokenAtAddressOfServerThatHasLeft(t *testing.T) {
 		}
 	})
 }
+
+// The machine of a replaced server is gone, and drops all packets.
+func TestShortDeadlineBesideServerThatHasLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(4, nomadtest.Expect(3)))
+		cluster.Agent("server-4").Leave()
+		gone := nomadtest.New(t, nomadtest.Names("gone")).Agent("gone")
+		gone.Inject(nomadtest.Stall())
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		began := time.Now()
+		report, err := survey.Run(ctx, cluster.Client("server-1"), survey.WithAddress(func(m nomad.Member) string {
+			if m.Name == "server-4.global" {
+				return gone.URL()
+			}
+			return cluster.URL(m.Name)
+		}))
+		require.NoError(t, err)
+		assert.True(t, report.OK())
+		assert.Equal(t, 500*time.Millisecond, time.Since(began))
+	})
+}
