@@ -330,6 +330,9 @@ func (r *removal) findPruners(ctx context.Context, cluster *survey.Cluster, regi
 	}
 	if r.leader.name == "" && !r.acceptsUnchecked {
 		// The server to remove may have been the leader, and the others may not have noticed its death.
+		if r.dead.IsLeader(leaderAddress) {
+			return refuse(errNotYet, "%s is still named as the leader", r.name())
+		}
 		return refuse(errNotYet, "the leader at %s is not a running member", show.Line(leaderAddress))
 	}
 	return nil

@@ -279,3 +279,16 @@ func TestRemoveWaitsForElection(t *testing.T) {
 		assert.ErrorContains(t, reasons[0], "requires a leader")
 	})
 }
+
+// Only one server can be reached, as through a tunnel, and the leader is running.
+func TestRemoveLeaderThatCannotBeReached(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		off := nomadtest.New(t, nomadtest.Names("off")).Agent("off")
+		off.Stop()
+		refusing := survey.WithAddress(func(nomad.Member) string { return off.URL() })
+		err := maintain.Remove(within(t, 30*time.Second), cluster.Client("server-2"), "server-1", refusing)
+		assert.ErrorContains(t, err, "server-1.global is still named as the leader")
+		assert.Empty(t, receivers(cluster, forceLeave))
+	})
+}
