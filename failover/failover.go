@@ -57,7 +57,8 @@ import (
 // alloc exec then go through the agent in use, except with a client from GetNodeClient.
 //
 // A call fails with [nomad.ErrRedirect] if it is redirected to another host or port, or from https
-// to http, because the token would go along. So does a write that a redirect would turn into a GET.
+// to http, because the token would go along. So does a write that a redirect would turn into a GET,
+// and a name with // or .. in it, which Nomad redirects to another name.
 // If config.HttpClient has a CheckRedirect, that function decides instead.
 //
 // A probe can continue, and be logged, for 4 s after [api.Client.Close].
