@@ -22,6 +22,10 @@ import (
 // markPrefix begins each mark. A mark is sent as the namespace, which these endpoints ignore.
 const markPrefix = "nomadops-"
 
+// minLogPatience is the least time for which a server's log is awaited. On a slow link, that log has
+// to compete with the bundle's downloads.
+const minLogPatience = 6 * time.Second
+
 // loggedRequest matches the path and the mark of a request in a server's log.
 var loggedRequest = regexp.MustCompile(`(/v1/[\w/]+)\?\S*\bnamespace=(` + markPrefix + `\w+)`)
 
@@ -57,7 +61,7 @@ type requestLog struct {
 func (b *bundler) newRequestLog(name string) *requestLog {
 	l := &requestLog{
 		isOnlyServer: len(b.cluster.Report.Members) == 1,
-		patience:     max(directTimeout, b.opts.timeout/6),
+		patience:     max(minLogPatience, b.opts.timeout/3),
 		opening:      make(chan struct{}, 1),
 		handled:      map[markedRequest]chan struct{}{},
 	}
@@ -95,7 +99,7 @@ func (l *requestLog) open(ctx context.Context, r route) error {
 	l.log, l.openErr = r.Monitor(ctx, nomad.MonitorOptions{Level: nomad.LevelDebug})
 	if !late.Stop() && l.openErr != nil {
 		l.openErr = fmt.Errorf("its live log, which shows who responds at %s, has not begun; if a proxy buffers it, turn that off "+
-			"(proxy_buffering in nginx), or give the servers' own addresses", r.client.Address())
+			"(proxy_buffering in nginx), or give the servers' own addresses; on a slow link, raise -timeout", r.client.Address())
 	}
 	if l.openErr == nil {
 		l.reading.Go(l.read)
@@ -161,7 +165,7 @@ func (l *requestLog) confirm(ctx context.Context, r *route, p *part, fetchErr er
 		case <-ctx.Done():
 			p.discard()
 			return fmt.Errorf("its log does not show a request that was sent to %s, so another agent may have "+
-				"responded; if that is a load balancer, give the agents' own addresses instead", r.client.Address())
+				"responded; if that is a load balancer, give the agents' own addresses instead; on a slow link, raise -timeout", r.client.Address())
 		}
 	}
 	return fetchErr

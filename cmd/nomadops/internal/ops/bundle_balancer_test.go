@@ -139,3 +139,17 @@ func TestBundleAtAProxyThatBuffers(t *testing.T) {
 		})
 	}
 }
+
+// On a slow link, the log begins late, because the downloads of the bundle fill the link.
+func TestBundleThroughSlowTunnel(t *testing.T) {
+	for timeout, delay := range map[string]time.Duration{"8s": 4 * time.Second, "30s": 8 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			agent := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug()).Agent("server-1")
+			late := agent.Inject(nomadtest.Delay(delay), nomadtest.On("monitor"))
+			flags := serveBalancer(t, func(*http.Request) *nomadtest.Agent { return agent })
+			_, m, code := bundleAt(t, append(flags, "-server-id", "server-1", "-duration", "0", "-timeout", timeout)...)
+			require.Positive(t, late.Hits())
+			assert.Zero(t, code, m.Problems)
+		})
+	}
+}
