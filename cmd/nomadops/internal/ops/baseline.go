@@ -39,6 +39,10 @@ type savedConfig struct {
 // of plugins.
 const baselineVersion = 2
 
+// versionKey is the name under which a baseline has that version. People edit these files, and may
+// have added a "version" of their own.
+const versionKey = "format_version"
+
 var errNotInBaseline = errors.New("the server is not in the baseline")
 
 // compare compares each server with its saved configuration. In each drift, the first value comes from
@@ -163,10 +167,13 @@ func saveBaseline(path string, replace bool, cluster *survey.Cluster, out *print
 			configs[server.Member.Name] = server.Self.Config.Redacted()
 		}
 	}
-	if len(configs) == 0 {
+	noteFailures := func() {
 		for _, line := range requestFailures(cluster) {
 			out.note("%s", line)
 		}
+	}
+	if len(configs) == 0 {
+		noteFailures()
 		return errors.New("no server sent its configuration, so no baseline was written")
 	}
 	if _, err := os.Stat(path); err == nil && replace && !isStandardOutput(path) {
@@ -177,7 +184,9 @@ func saveBaseline(path string, replace bool, cluster *survey.Cluster, out *print
 			}
 		}
 		if missing != nil {
-			return fmt.Errorf("%s was not replaced, because it would lack %s; start or remove each such server, or write a new file",
+			noteFailures()
+			return fmt.Errorf("%s was not replaced, because it would lack %s; start or remove each such server, "+
+				"or add it to -address if it is running, or write a new file",
 				path, strings.Join(missing, ", "))
 		}
 	}
@@ -197,7 +206,7 @@ func saveBaseline(path string, replace bool, cluster *survey.Cluster, out *print
 
 // encodeBaseline returns the text of a baseline, or an error if loadBaseline would refuse its size.
 func encodeBaseline(configs map[string]any) ([]byte, error) {
-	compact, err := json.Marshal(map[string]any{"created": time.Now().UTC(), "servers": configs, "version": baselineVersion})
+	compact, err := json.Marshal(map[string]any{"created": time.Now().UTC(), "servers": configs, versionKey: baselineVersion})
 	if err != nil {
 		return nil, err
 	}

@@ -133,7 +133,7 @@ func (p *baselineParser) parse() (baseline, error) {
 // versionIn returns the version of the file's format.
 func (p *baselineParser) versionIn(top map[string]any) (int, error) {
 	for name, value := range top {
-		if !strings.EqualFold(name, "version") {
+		if !strings.EqualFold(name, versionKey) {
 			continue
 		}
 		version, err := strconv.Atoi(fmt.Sprint(value))

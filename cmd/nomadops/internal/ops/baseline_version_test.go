@@ -39,6 +39,17 @@ func TestBaselineOfEachVersion(t *testing.T) {
 	}
 }
 
+func TestBaselineWithVersionOfItsUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		text, err := os.ReadFile("testdata/baseline-1.json")
+		require.NoError(t, err)
+		path := filepath.Join(t.TempDir(), "state.json")
+		require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(text), "{", `{"version": "December",`, 1)), 0o600))
+		got := run(t, versionedAgent(t), "diff", "-baseline", path)
+		assert.Equal(t, result{0, got.out, ""}, got)
+	})
+}
+
 func TestBaselineOfCurrentVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "state.json")
@@ -55,7 +66,7 @@ func TestBaselineOfCurrentVersion(t *testing.T) {
 		matches(t, run(t, changed, "diff", "-json", "-baseline", path).out, `\A\{"time":"[^"]*","ok":false,"members":`)
 		matches(t, run(t, changed, "diff", "-json").out, `\A\{"time":"[^"]*","ok":true,"members":`)
 
-		require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(text), `"version": 2`, `"version": 3`, 1)), 0o600))
+		require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(text), `"format_version": 2`, `"format_version": 3`, 1)), 0o600))
 		got = run(t, changed, "diff", "-baseline", path)
 		assert.Equal(t, 2, got.code)
 		matches(t, got.log, `state.json:\d+: this nomadops cannot read a baseline of version 3`)
@@ -78,7 +89,10 @@ func TestDiffWithMissingServer(t *testing.T) {
 			assert.Equal(t, code, diff("-only", "configuration").code)
 			got := diff("-write", path, "-f")
 			assert.Equal(t, 2, got.code)
-			matches(t, got.log, `state.json was not replaced, because it would lack server-3.global; `)
+			matches(t, got.log, `state.json was not replaced, because it would lack server-3.global; .* add it to -address `)
+			if code == 2 {
+				matches(t, got.log, `server-3.global: .*connection refused`)
+			}
 			after, err := os.ReadFile(path)
 			require.NoError(t, err)
 			assert.Equal(t, before, after)
