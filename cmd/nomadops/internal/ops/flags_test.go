@@ -50,6 +50,7 @@ func TestHelpAndVersionRunNothing(t *testing.T) {
 			assert.Equal(t, want, runAs(t, "nomadops", flag, "status"))
 			assert.Equal(t, runAs(t, "nomadops", "version"), runAs(t, "nomadops", flag))
 		}
+		assert.Equal(t, runAs(t, "nomadops", "-h"), runAs(t, "nomadops", "version", "-h"))
 		matches(t, runAs(t, "nomadops", "help", "--generate-shell-completion").out, "^rotate-key$")
 	})
 }

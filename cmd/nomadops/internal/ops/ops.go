@@ -114,6 +114,8 @@ func (prog *program) run(ctx context.Context, args []string) error {
 	case args[0] == "help":
 		prog.showsDetails = true
 		args = helpArguments(args[1:])
+	case asksForVersion.MatchString(args[0]) && len(args) == 2 && asksForHelp.MatchString(args[1]):
+		args = helpArguments(args[1:])
 	case asksForVersion.MatchString(args[0]) && len(args) > 1:
 		// Package cli would print the version and succeed, which a script takes for the subcommand's success.
 		return fmt.Errorf("%s prints the version, and takes no arguments (see -h)", args[0])
@@ -132,7 +134,10 @@ func (prog *program) run(ctx context.Context, args []string) error {
 	return root.Run(ctx, append([]string{programName}, args...))
 }
 
-var asksForVersion = regexp.MustCompile(`^(version|--?(v|version)(=.*)?)$`)
+var (
+	asksForVersion = regexp.MustCompile(`^(version|--?(v|version)(=.*)?)$`)
+	asksForHelp    = regexp.MustCompile(`^--?(h|help|generate-shell-completion)$`)
+)
 
 // helpArguments returns the command line that prints the help for the words after "help". It leaves out
 // all flags, because one that lacks its value would take -help for it, and the subcommand would run.
