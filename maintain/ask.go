@@ -80,7 +80,7 @@ func (j *joiner) memberAddresses(members *nomad.Members) []string {
 	var addresses []string
 	for member := range cmp.Or(members, new(nomad.Members)).All() {
 		if member.Status == nomad.StatusAlive {
-			addresses = append(addresses, j.settings.Addresses(j.client, member)...)
+			addresses = append(addresses, j.settings.GuessAddresses(j.client, member)...)
 		}
 	}
 	slices.Sort(addresses)
@@ -94,7 +94,7 @@ func (in inquiry) ownAddresses(all []inquiry, memberAddresses []string) []string
 		isShared := func(other inquiry) bool {
 			return other.gossipAddress() != in.gossipAddress() && slices.Contains(other.addresses, address)
 		}
-		return slices.ContainsFunc(all, isShared) || !in.settings.AreGuessed && slices.Contains(memberAddresses, address)
+		return slices.ContainsFunc(all, isShared) || in.settings.Address != nil && slices.Contains(memberAddresses, address)
 	})
 }
 
@@ -149,7 +149,7 @@ func (in inquiry) httpAddresses() []string {
 	var addresses []string
 	for _, ip := range in.server.ips {
 		member := nomad.Member{Name: cmp.Or(in.target.name, in.target.gossipAddress(ip)), Addr: ip, Port: in.target.port}
-		addresses = append(addresses, in.settings.Addresses(in.client, member)...)
+		addresses = append(addresses, in.settings.GuessAddresses(in.client, member)...)
 	}
 	return addresses
 }
@@ -164,7 +164,7 @@ func (in inquiry) ask(ctx context.Context, addresses []string) ([]*side, error) 
 	var asking sync.WaitGroup
 	for i, address := range addresses {
 		asking.Go(func() {
-			sides[i] = in.askAt(ctx, address, "", func(s *side) bool { return in.settings.AreGuessed && in.isFromAnotherAgent(ctx, s) })
+			sides[i] = in.askAt(ctx, address, "", func(s *side) bool { return in.settings.Address == nil && in.isFromAnotherAgent(ctx, s) })
 			sides[i].isTarget = true
 		})
 	}

@@ -1,11 +1,9 @@
 package maintain
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/nomad-go/nomad/survey"
 )
@@ -54,35 +52,3 @@ func (p problems) Unwrap() []error { return p }
 
 // Problems lets the command nomadops print each reason on a line of its own.
 func (p problems) Problems() []error { return p }
-
-// ended returns the error for a wait whose context has ended. It wraps the context's error and the
-// last reason for waiting.
-func ended(ctx context.Context, reason error) error {
-	text := "canceled"
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		text = "timed out"
-	}
-	return fmt.Errorf("%w: %w", refusal{text, errors.Join(ctx.Err(), context.Cause(ctx))}, reason)
-}
-
-// A reporter passes each reason for waiting on to the function of survey.WithOnWait, unless it is the
-// same as the previous one.
-type reporter struct {
-	onWait   func(reason error)
-	previous string
-}
-
-func (r *reporter) report(reason error) {
-	if reason.Error() != r.previous {
-		r.previous = reason.Error()
-		r.onWait(reason)
-	}
-}
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}

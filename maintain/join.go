@@ -12,7 +12,8 @@ import (
 	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
-	"github.com/nomad-go/nomad/internal/surveyhook"
+	"github.com/nomad-go/nomad/internal/surveyopts"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -59,13 +60,13 @@ func Join(ctx context.Context, client *nomad.Client, addresses []string, opts ..
 			return nil
 		case ctx.Err() != nil:
 			// The end of the context has cut this attempt short, so the previous one has the reasons.
-			return ended(ctx, cmp.Or[error](last, err, found))
+			return wait.Ended(ctx, cmp.Or[error](last, err, found))
 		case err != nil:
 			return err
 		}
 		last = found
 		waiting.report(last)
-		sleep(ctx, j.progress.Interval)
+		wait.Sleep(ctx, j.settings.JoinInterval)
 	}
 }
 
@@ -74,16 +75,15 @@ type joiner struct {
 	client    *nomad.Client
 	agents    []*nomad.Client // agents has a copy of client for each of its addresses.
 	addresses []string
-	settings  surveyhook.Settings
-	progress  surveyhook.Progress
+	settings  surveyopts.Settings
 }
 
 func newJoiner(ctx context.Context, client *nomad.Client, addresses []string, opts []survey.Option) (*joiner, error) {
-	settings, err := surveyhook.Read("maintain.Join", client, opts)
+	settings, err := readSettings("Join", client, opts)
 	if err != nil {
 		return nil, err
 	}
-	j := &joiner{client: client, settings: settings, progress: surveyhook.ProgressOf(ctx)}
+	j := &joiner{client: client, settings: settings}
 	// Agent.Join checks its arguments first, and sends nothing if its context has ended. Until then, an
 	// address must not be looked up or shown, because it could contain a password.
 	canceled, cancel := context.WithCancel(ctx)
@@ -193,7 +193,7 @@ func (j *joiner) join(ctx context.Context, maker *maker, t *target, joinsUnasked
 		return nil, err
 	}
 	if result.Warning != "" {
-		j.progress.Note(result.Warning)
+		j.settings.OnJoinNote(result.Warning)
 	}
 	return nil, nil
 }
@@ -251,7 +251,7 @@ func (j *joiner) confirm(ctx context.Context, agent *nomad.Client, contacted []*
 			found = append(found, fmt.Errorf("%s: %w", show.Line(t.address), err))
 			continue
 		}
-		j.progress.Note("joined " + t.address)
+		j.settings.OnJoinNote("joined " + t.address)
 	}
 	for _, listed := range others {
 		if err := listed.checkInPool(ctx, pool); err != nil {

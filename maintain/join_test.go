@@ -116,7 +116,7 @@ func TestJoinRefusesSecondCluster(t *testing.T) {
 			alone: {old.SerfAddr()},
 			fresh: {old.SerfAddr(), alone.SerfAddr()}, // An empty server would be a bridge between the two.
 		} {
-			for _, opt := range []survey.Option{survey.WithAllServersChecked(), survey.WithUncheckedServers()} {
+			for _, opt := range []survey.Option{survey.WithPort(0), survey.WithUncheckedServers()} {
 				err := maintain.Join(within(t, time.Minute), from.Client(), targets, urls(cluster), opt)
 				require.ErrorIs(t, err, nomad.ErrConflict, from.Name())
 				assert.ErrorContains(t, err, "are separate clusters of the region global")

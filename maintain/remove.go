@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptrace"
 	"slices"
@@ -15,7 +14,8 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
-	"github.com/nomad-go/nomad/internal/surveyhook"
+	"github.com/nomad-go/nomad/internal/surveyopts"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -54,7 +54,7 @@ const (
 //
 // It requires Nomad 1.6.3 or later, and the ACL capabilities node:read and agent:write.
 func Remove(ctx context.Context, client *nomad.Client, name string, opts ...survey.Option) error {
-	settings, err := surveyhook.Read("maintain.Remove", client, opts)
+	settings, err := readSettings("Remove", client, opts)
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (r *removal) prepare(ctx context.Context, name string, opts []survey.Option
 		}
 		switch {
 		case last != nil && ctx.Err() != nil:
-			return ended(ctx, last)
+			return wait.Ended(ctx, last)
 		case errors.Is(err, errNeedsLeader) && errors.Is(err, nomad.ErrUnavailable) && time.Since(began) < leaderWait:
 		case !errors.Is(err, errNotYet):
 			return err
@@ -126,7 +126,7 @@ func (r *removal) prepare(ctx context.Context, name string, opts []survey.Option
 		}
 		last = err
 		r.waiting.report(err)
-		sleep(ctx, 2*time.Second)
+		wait.Sleep(ctx, 2*time.Second)
 	}
 }
 
@@ -178,7 +178,7 @@ func glance(ctx context.Context, agents []*nomad.Client, opts []survey.Option) (
 	if err != nil {
 		return nil, err
 	}
-	more := []survey.Option{survey.WithPatience(0), surveyhook.ForLook.(survey.Option)}
+	more := []survey.Option{survey.WithPatience(0), surveyopts.WithoutWaitOptions()}
 	return survey.Look(ctx, agents, slices.Concat(opts, more)...)
 }
 
@@ -341,7 +341,7 @@ func (r *removal) findPruners(ctx context.Context, cluster *survey.Cluster, regi
 // members returns the pruner's own list of members.
 func (p pruner) members(ctx context.Context) (*nomad.Members, error) {
 	members, err := p.client.Agent.Members(ctx)
-	if err == nil && p.name != "" && members.ServerName+"."+members.ServerRegion != p.name {
+	if err == nil && p.name != "" && reach.ResponderName(members) != p.name {
 		return nil, refuse(nomad.ErrInvalidResponse, "another agent than %s responds at %s", show.Line(p.name), p.client.Address())
 	}
 	return members, err
@@ -392,7 +392,7 @@ func (r *removal) pruneAtLeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if address := net.JoinHostPort(r.dead.Addr.String(), r.dead.Tags["port"]); slices.Contains(peers, address) {
+	if address := reach.RaftAddress(r.dead); slices.Contains(peers, address) {
 		return refuse(errNotYet, "%s is gone from the leader's members, but %s is still a Raft peer", r.name(), show.Line(address))
 	}
 	return nil
@@ -425,12 +425,12 @@ func (r *removal) until(ctx context.Context, step func() error) error {
 		err := step()
 		switch {
 		case err != nil && last != nil && ctx.Err() != nil:
-			return ended(ctx, last)
+			return wait.Ended(ctx, last)
 		case !errors.Is(err, errNotYet) || time.Now().After(deadline):
 			return err
 		case last != nil:
 			r.waiting.report(err)
-			sleep(ctx, time.Second)
+			wait.Sleep(ctx, time.Second)
 		}
 		last = err
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/show"
-	"github.com/nomad-go/nomad/internal/surveyhook"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -36,7 +36,7 @@ const stopWait = 5 * time.Minute
 // It accepts the options of [survey.WaitUntilSafeToStop]. It requires the ACL capabilities node:read
 // and operator:read, and agent:read to follow a log.
 func Restart(ctx context.Context, client *nomad.Client, region string, restart func(context.Context, nomad.Member) error, opts ...survey.Option) error {
-	settings, err := surveyhook.Read("maintain.Restart", client, opts)
+	settings, err := readSettings("Restart", client, opts)
 	switch {
 	case err != nil:
 		return err
@@ -133,7 +133,7 @@ func (r *roll) restartServer(ctx context.Context, region *survey.Region, server 
 	for !watch.hasSeenStop(ctx, 2*time.Second) && !r.isGivenUp(ctx, server.Member.Name) {
 		switch {
 		case ctx.Err() != nil:
-			return ended(ctx, reason)
+			return wait.Ended(ctx, reason)
 		case time.Now().After(deadline):
 			return fmt.Errorf("%w within %v of its restart, so no other server was restarted; check the command", reason, stopWait)
 		}

@@ -149,7 +149,7 @@ func (s *side) self() (nomad.Member, bool) {
 	if s.members == nil {
 		return nomad.Member{}, false
 	}
-	return memberNamed(s.members, s.members.ServerName+"."+s.members.ServerRegion)
+	return memberNamed(s.members, reach.ResponderName(s.members))
 }
 
 func memberNamed(members *nomad.Members, name string) (nomad.Member, bool) {

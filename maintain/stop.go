@@ -13,6 +13,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/agentconn"
 	"github.com/nomad-go/nomad/internal/reach"
+	pause "github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -47,7 +48,7 @@ func watchForStop(ctx context.Context, open opener) (*stopWatch, error) {
 	w := &stopWatch{stopped: make(chan struct{}), cancel: cancel}
 	w.stop = sync.OnceFunc(func() { close(w.stopped) })
 	for i := range w.brokenAt {
-		sleep(ctx, time.Duration(i)*stagger)
+		pause.Sleep(ctx, time.Duration(i)*stagger)
 		wait, err := open(ctx)
 		if err != nil {
 			w.close()
@@ -57,7 +58,7 @@ func watchForStop(ctx context.Context, open opener) (*stopWatch, error) {
 	}
 	// Package http reports a request as written while it is still in a buffer. If the server stopped
 	// at that moment, the request would not break, but be sent again on a new connection.
-	sleep(ctx, 100*time.Millisecond)
+	pause.Sleep(ctx, 100*time.Millisecond)
 	return w, nil
 }
 
@@ -68,7 +69,7 @@ func (w *stopWatch) keepOpen(ctx context.Context, i int, open opener, wait func(
 		if wait() && ctx.Err() == nil {
 			w.noteBreak(i)
 		}
-		sleep(ctx, 100*time.Millisecond-time.Since(began))
+		pause.Sleep(ctx, 100*time.Millisecond-time.Since(began))
 		if ctx.Err() != nil {
 			return
 		}

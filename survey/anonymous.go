@@ -16,7 +16,7 @@ func (c *collector) anonymousClient(address, region string) (*nomad.Client, erro
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.anonymous[region] == nil {
-		client, err := reach.NewVerifier(c.client, nomad.RoleServer, region, nomad.WithTimeout(c.timeout), nomad.WithRetries(0))
+		client, err := reach.NewVerifier(c.client, nomad.RoleServer, region, nomad.WithTimeout(c.Timeout), nomad.WithRetries(0))
 		if err != nil {
 			return nil, err
 		}

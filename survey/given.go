@@ -34,7 +34,7 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 		timer.Go(func() {
 			// The requests are already running, so they cannot be given a deadline. They are canceled
 			// with the cause of one instead, which makes them fail as after a timeout of the Client.
-			graceCtx, stop := transport.WithUncountedTimeout(probeCtx, s.gracePeriod())
+			graceCtx, stop := transport.WithUncountedTimeout(probeCtx, s.GracePeriod())
 			defer stop()
 			<-graceCtx.Done()
 			cancel(context.Cause(graceCtx))
@@ -48,7 +48,7 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 				startGracePeriod()
 				return
 			}
-			lookupCtx, cancel := context.WithTimeout(ctx, s.gracePeriod())
+			lookupCtx, cancel := context.WithTimeout(ctx, s.GracePeriod())
 			defer cancel()
 			given[i].ips = lookUpIPs(lookupCtx, given[i].address)
 		})

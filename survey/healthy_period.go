@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // heartbeatInterval is the pause between two requests to each server during a healthy period. It is
@@ -36,7 +37,7 @@ type healthyPeriod struct {
 // update takes the result of a check, and returns why the wait must go on, or nil if it is over.
 // failure is nil if the check has passed.
 func (p *healthyPeriod) update(ctx context.Context, cluster *Cluster, failure error) error {
-	if p.minHealthyTime == 0 {
+	if p.MinHealthyTime == 0 {
 		return failure
 	}
 	if p.heartbeat != nil {
@@ -56,8 +57,8 @@ func (p *healthyPeriod) update(ctx context.Context, cluster *Cluster, failure er
 		p.since = time.Now()
 		p.heartbeat = p.startHeartbeat(ctx, cluster)
 	}
-	if time.Since(p.since) < p.minHealthyTime {
-		return tooEarlyError{p.minHealthyTime}
+	if time.Since(p.since) < p.MinHealthyTime {
+		return tooEarlyError{p.MinHealthyTime}
 	}
 	return nil
 }
@@ -67,7 +68,7 @@ func (p *healthyPeriod) pause() time.Duration {
 	if p.heartbeat == nil {
 		return checkInterval
 	}
-	return min(checkInterval, p.minHealthyTime-time.Since(p.since))
+	return min(checkInterval, p.MinHealthyTime-time.Since(p.since))
 }
 
 // explain returns the final reason of a wait that did not succeed. If the wait has ended within a
@@ -113,12 +114,12 @@ func (s *settings) startHeartbeat(ctx context.Context, cluster *Cluster) *heartb
 	h.ctx, h.cancel = context.WithCancelCause(ctx)
 	h.running.Go(func() {
 		for h.ctx.Err() == nil {
-			concurrently(len(servers), s.concurrency, func(i int) {
+			concurrently(len(servers), s.Concurrency, func(i int) {
 				if err := s.confirmLeader(h.ctx, servers[i]); err != nil {
 					h.cancel(err)
 				}
 			})
-			sleep(h.ctx, heartbeatInterval)
+			wait.Sleep(h.ctx, heartbeatInterval)
 		}
 	})
 	return h
@@ -135,7 +136,7 @@ func (h *heartbeat) stop() {
 
 // confirmLeader returns an error unless a server still responds, and names the same leader as in obs.
 func (s *settings) confirmLeader(ctx context.Context, obs observation) error {
-	ctx, cancel := context.WithTimeout(ctx, s.gracePeriod())
+	ctx, cancel := context.WithTimeout(ctx, s.GracePeriod())
 	defer cancel()
 	leader, err := retryOnce(ctx, func() (string, error) { return requestLeader(ctx, obs.client) })
 	// The request's error is not wrapped, because a failure that is over says nothing about the next

@@ -120,10 +120,6 @@ func TestLook(t *testing.T) {
 		"only one agent can be reached, which is accepted": {
 			agents: "server-2", opts: []survey.Option{nowhere, survey.WithUncheckedServers()}, first: well,
 		},
-		"the acceptance is undone": {
-			agents: "server-2", opts: []survey.Option{nowhere, survey.WithUncheckedServers(), survey.WithAllServersChecked()},
-			first: well, against: "were not checked",
-		},
 		"the only given agent is cut off, and lists all as alive": {
 			change: func(c *nomadtest.Cluster) { listing(c.Agent("server-3"), allAlive); c.Partition("server-3") },
 			agents: "server-3", first: tight, against: "^server-3.global is running but cannot reach the leader: check port 4647 and its certificate, and also its gossip key and port 4648; region global has no server to spare$",

@@ -55,7 +55,7 @@ func Nodes(ctx context.Context, client *nomad.Client, opts ...Option) ([]Node, e
 	if err != nil {
 		return nil, err
 	}
-	if name := cmp.Or(s.serverOption, s.lookOption); name != "" {
+	if name := cmp.Or(s.ServerOption, s.LookOption); name != "" {
 		return nil, invalidArgument("%s is not an option of Nodes", name)
 	}
 	ctx = nomad.FailFast(ctx)
@@ -143,7 +143,7 @@ func (s *settings) probeNodes(ctx context.Context, client *nomad.Client, region 
 	// Without keep-alive, the program is not left with an idle connection to every node.
 	withoutKeepAlive := func(next http.RoundTripper) http.RoundTripper { return closingTransport{next} }
 	anonymous, err := reach.NewAnonymous(client, nomad.RoleClient, region,
-		nomad.WithTimeout(s.timeout), nomad.WithRetries(1), nomad.WithTransport(withoutKeepAlive))
+		nomad.WithTimeout(s.Timeout), nomad.WithRetries(1), nomad.WithTransport(withoutKeepAlive))
 	if err != nil {
 		for i := range nodes {
 			if nodes[i].Err == nil {
@@ -168,7 +168,7 @@ func (s *settings) probeNodes(ctx context.Context, client *nomad.Client, region 
 		}
 	}
 	queue := append(ready, others...)
-	concurrently(len(queue), s.concurrency, func(i int) {
+	concurrently(len(queue), s.Concurrency, func(i int) {
 		node := queue[i]
 		health, err := healthAt(ctx, anonymous, node.Address)
 		node.Health = health

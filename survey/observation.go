@@ -9,6 +9,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 )
 
 // An observation holds the responses of the agent at one address, or the reason why there are none.
@@ -66,7 +67,7 @@ func (obs *observation) setLeader(leader string, err error) {
 }
 
 // name returns the full name of the server that produced the member list. The list must not be nil.
-func (obs observation) name() string { return obs.view.ServerName + "." + obs.view.ServerRegion }
+func (obs observation) name() string { return reach.ResponderName(obs.view) }
 
 // label returns how messages refer to the agent: by name if it is a server, and otherwise by address.
 func (obs observation) label() string {
@@ -101,7 +102,7 @@ func (obs observation) isAtOwnAddress(m nomad.Member) bool {
 	if !obs.isFrom(m) || obs.proxyErr != nil {
 		return false
 	}
-	return !obs.isGiven || hasGossipHost(obs.address, m)
+	return !obs.isGiven || surveyopts.HasGossipHost(obs.address, m)
 }
 
 // gossipsAt reports whether the responses came from a server that has the same gossip address as m.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 )
 
 // These are the defaults of the options.
@@ -19,58 +20,26 @@ const (
 	DefaultMinHealthyTime = 30 * time.Second // long enough to notice a server that crashes every 20 s
 )
 
-// Option changes how the functions of this package reach the agents. An option that a function does
+// Option changes how the functions of this package reach the agents. An option that one of them does
 // not accept is an ErrInvalidArgument. WaitUntilSafeToStop and LookUntilSafeToStop accept the
 // options of Look.
-type Option struct{ set func(*settings) error }
+//
+// The functions of package maintain accept the options of LookUntilSafeToStop, and ignore those that
+// they have no use for, so that one list can serve all of them.
+type Option surveyopts.Option
 
-// settings holds the values that the options set.
-type settings struct {
-	address        func(nomad.Member) string // address is nil unless WithAddress was given.
-	port           uint16
-	https          bool
-	isWanted       func(nomad.Member) bool // isWanted is nil if every server is to be asked.
-	concurrency    int
-	timeout        time.Duration
-	self           bool
-	progress       func(done, total int, server Server)
-	regions        []string
-	patience       time.Duration
-	waitsForHealth bool
-	onWait         func(reason error)
-	minHealthyTime time.Duration
-
-	// acceptsUnchecked is set by WithUncheckedServers.
-	acceptsUnchecked bool
-
-	// avoidsProxies is set while waiting until a server may be stopped. Each server is then asked first
-	// at the address that is least likely to be a load balancer. No option sets it.
-	avoidsProxies bool
-
-	// Some options apply only to certain functions. These fields hold the name of the last such
-	// option that was given, so that the other functions can name it in their error.
-	serverOption string // Nodes rejects this option.
-	lookOption   string // Run and Nodes reject this option.
-	waitOption   string // Look rejects this option. It is also stored in lookOption.
-}
+// settings adds the methods of this package to the values that the options set.
+type settings struct{ surveyopts.Settings }
 
 // newSettings applies opts to the default settings.
 func newSettings(opts []Option) (*settings, error) {
-	s := &settings{concurrency: DefaultConcurrency, timeout: DefaultTimeout, patience: DefaultPatience, minHealthyTime: DefaultMinHealthyTime}
-	for i, opt := range opts {
-		if opt.set == nil {
-			return nil, invalidArgument("option %d is the zero Option", i+1)
-		}
-		if err := opt.set(s); err != nil {
-			return nil, invalidArgument("%w", err)
-		}
-	}
-	return s, nil
-}
-
-// gracePeriod returns how long Look waits for one agent when it has other sources of information.
-func (s *settings) gracePeriod() time.Duration {
-	return min(max(s.timeout/5, 100*time.Millisecond), 2*time.Second)
+	applied, err := surveyopts.Apply(surveyopts.Settings{
+		Concurrency:    DefaultConcurrency,
+		Timeout:        DefaultTimeout,
+		Patience:       DefaultPatience,
+		MinHealthyTime: DefaultMinHealthyTime,
+	}, opts)
+	return &settings{applied}, err
 }
 
 // WithAddress sets a function that returns the HTTP address of a server, in any form that
@@ -101,35 +70,35 @@ func (s *settings) gracePeriod() time.Duration {
 // function returns an empty string. Run and Look call the function from the goroutine that called
 // them, so it needs no lock. Nodes does not accept this option.
 func WithAddress(address func(nomad.Member) string) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if address == nil {
 			return errors.New("WithAddress: the function is nil")
 		}
-		s.address = address
-		s.serverOption = "WithAddress"
+		s.Address = address
+		s.ServerOption = "WithAddress"
 		return nil
-	}}
+	})
 }
 
 // WithPort sets the HTTP port of the servers, so that no other port is tried. The default is 0,
 // which tries the port of the Client's address and 4646. Nodes does not accept this option.
 func WithPort(port uint16) Option {
-	return Option{func(s *settings) error {
-		s.port = port
-		s.serverOption = "WithPort"
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.Port = port
+		s.ServerOption = "WithPort"
 		return nil
-	}}
+	})
 }
 
 // WithHTTPS uses only https for the guessed addresses of the servers, even if the Client's own
 // address uses http. The servers' certificates must be valid as [HTTPSAddress] describes. Nodes does
 // not accept this option.
 func WithHTTPS() Option {
-	return Option{func(s *settings) error {
-		s.https = true
-		s.serverOption = "WithHTTPS"
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.HTTPS = true
+		s.ServerOption = "WithHTTPS"
 		return nil
-	}}
+	})
 }
 
 // WithServers makes Look ask a server at its own address only if isWanted returns true for it. The
@@ -139,56 +108,47 @@ func WithHTTPS() Option {
 // The function is called from the goroutine that called Look, so it needs no lock. Run and Nodes do
 // not accept this option.
 func WithServers(isWanted func(nomad.Member) bool) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if isWanted == nil {
 			return errors.New("WithServers: the function is nil")
 		}
-		s.isWanted = isWanted
-		s.lookOption = "WithServers"
+		s.IsWanted = isWanted
+		s.LookOption = "WithServers"
 		return nil
-	}}
+	})
 }
 
 // WithOnWait sets a function that is told why it is not safe to stop a server yet. It is called
 // after the first check that says no, and again whenever the reason changes. One [ErrNotChecked]
 // after another counts as the same reason. By default there is no such function.
 //
-// The function is called from the goroutine that waits, so it needs no lock. Only
-// WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
+// The function is called from the goroutine that waits, so it needs no lock. Package maintain calls
+// it with its own reasons for waiting. Run, Nodes and Look do not accept this option.
 func WithOnWait(onWait func(reason error)) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if onWait == nil {
 			return errors.New("WithOnWait: the function is nil")
 		}
-		s.onWait = onWait
-		s.setWaitOption("WithOnWait")
+		s.OnWait = onWait
+		setWaitOption(s, "WithOnWait")
 		return nil
-	}}
+	})
 }
 
 // WithUncheckedServers lets a server that could not be checked at its own address count on its
 // leader's report alone. It is for programs that reach the cluster only through a load balancer. That
 // report does not show a wrong gossip key or a bad certificate, so a rolling restart can then break
-// one server after the other.
+// one server after the other. With this option, maintain.Join also joins a server that it cannot ask
+// whether it is another cluster, which can cost a cluster its data.
 //
 // By default, such a server is a reason against stopping any server, and that reason is an
 // [ErrNotChecked]. Run and Nodes do not accept this option.
 func WithUncheckedServers() Option {
-	return Option{func(s *settings) error {
-		s.acceptsUnchecked = true
-		s.lookOption = "WithUncheckedServers"
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.AcceptsUnchecked = true
+		s.LookOption = "WithUncheckedServers"
 		return nil
-	}}
-}
-
-// WithAllServersChecked undoes an earlier [WithUncheckedServers]. Run and Nodes do not accept this
-// option.
-func WithAllServersChecked() Option {
-	return Option{func(s *settings) error {
-		s.acceptsUnchecked = false
-		s.lookOption = "WithAllServersChecked"
-		return nil
-	}}
+	})
 }
 
 // WithMinHealthyTime sets how long the checks must keep passing before it is safe to stop a server,
@@ -199,33 +159,33 @@ func WithAllServersChecked() Option {
 // reached at its own address is therefore also asked for its leader five times a second. The time
 // starts again if one of them does not respond or names another leader.
 //
-// Only WaitUntilSafeToStop and LookUntilSafeToStop accept this option.
+// Run, Nodes and Look do not accept this option.
 func WithMinHealthyTime(d time.Duration) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if d < 0 {
 			return fmt.Errorf("WithMinHealthyTime(%v): want 0 or more", d)
 		}
-		s.minHealthyTime = d
-		s.setWaitOption("WithMinHealthyTime")
+		s.MinHealthyTime = d
+		setWaitOption(s, "WithMinHealthyTime")
 		return nil
-	}}
+	})
 }
 
 // setWaitOption records that an option was given which only the functions that wait accept.
-func (s *settings) setWaitOption(name string) {
-	s.waitOption = name
-	s.lookOption = name
+func setWaitOption(s *surveyopts.Settings, name string) {
+	s.WaitOption = name
+	s.LookOption = name
 }
 
 // WithConcurrency sets how many servers or nodes are asked at the same time. n must be at least 1. The default is DefaultConcurrency.
 func WithConcurrency(n int) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if n < 1 {
 			return fmt.Errorf("WithConcurrency(%d): want 1 or more", n)
 		}
-		s.concurrency = n
+		s.Concurrency = n
 		return nil
-	}}
+	})
 }
 
 // WithTimeout sets how long one server or node has for all of its responses. d must be more than 0. The default is DefaultTimeout, and
@@ -233,49 +193,49 @@ func WithConcurrency(n int) Option {
 //
 // A server without a leader takes 5 s to report its health.
 func WithTimeout(d time.Duration) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if d <= 0 {
 			return fmt.Errorf("WithTimeout(%v): want more than 0", d)
 		}
-		s.timeout = d
+		s.Timeout = d
 		return nil
-	}}
+	})
 }
 
 // WithSelf makes Run and Look also request each server's configuration and statistics, for Server.Self and Report.Drifts.
 //
 // It requires the ACL capability agent:read.
 func WithSelf() Option {
-	return Option{func(s *settings) error {
-		s.self = true
-		s.serverOption = "WithSelf"
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.Self = true
+		s.ServerOption = "WithSelf"
 		return nil
-	}}
+	})
 }
 
 // WithProgress sets a function that Run calls after each server, with the number of servers that are done and the total number.
 // Servers that have left do not count. It is called from the goroutine that called Run, so it needs no lock. By default there is
 // none. Only Run accepts this option.
 func WithProgress(progress func(done, total int, server Server)) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if progress == nil {
 			return errors.New("WithProgress: the function is nil")
 		}
-		s.progress = progress
-		s.serverOption = "WithProgress"
+		s.Progress = progress
+		s.ServerOption = "WithProgress"
 		return nil
-	}}
+	})
 }
 
-// WithRegions limits Look to the regions with these names. The default is all regions. Only Look and LookUntilSafeToStop accept
-// this option: Nodes uses the region of the Client.
+// WithRegions limits Look to the regions with these names. The default is all regions. Run, Nodes and
+// WaitUntilSafeToStop do not accept this option: Nodes uses the region of the Client.
 func WithRegions(names ...string) Option {
 	names = slices.Clone(names)
-	return Option{func(s *settings) error {
-		s.regions = names
-		s.lookOption = "WithRegions"
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.Regions = names
+		s.LookOption = "WithRegions"
 		return nil
-	}}
+	})
 }
 
 // WithPatience limits how long Look polls the reports of a leader. Anything that the reports have not shown by then is unknown. The default
@@ -283,22 +243,22 @@ func WithRegions(names ...string) Option {
 //
 // With 0 the leaders are not asked at all, which suits a program that only wants to know which servers respond, and at which addresses.
 func WithPatience(d time.Duration) Option {
-	return Option{func(s *settings) error {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if d < 0 {
 			return fmt.Errorf("WithPatience(%v): want 0 or more", d)
 		}
-		s.patience = d
-		s.lookOption = "WithPatience"
+		s.Patience = d
+		s.LookOption = "WithPatience"
 		return nil
-	}}
+	})
 }
 
 // WithHealth makes Look wait for the health of each server, as Run always does. A server without a leader takes 5 s to report its health,
 // so each server then gets the whole timeout of WithTimeout.
 func WithHealth() Option {
-	return Option{func(s *settings) error {
-		s.waitsForHealth = true
-		s.serverOption = "WithHealth"
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.WaitsForHealth = true
+		s.ServerOption = "WithHealth"
 		return nil
-	}}
+	})
 }

@@ -70,15 +70,15 @@ func Run(ctx context.Context, client *nomad.Client, opts ...Option) (*Report, er
 	if err != nil {
 		return nil, err
 	}
-	if s.lookOption != "" {
-		return nil, invalidArgument("%s is not an option of Run", s.lookOption)
+	if s.LookOption != "" {
+		return nil, invalidArgument("%s is not an option of Run", s.LookOption)
 	}
-	s.waitsForHealth = true
+	s.WaitsForHealth = true
 	members, err := client.Agent.Members(ctx)
 	if err != nil {
 		return nil, err
 	}
-	client, err = client.With(nomad.WithTimeout(s.timeout))
+	client, err = client.With(nomad.WithTimeout(s.Timeout))
 	if err != nil {
 		return nil, err
 	}
@@ -125,6 +125,7 @@ func (r *Report) collectServers(ctx context.Context, coll *collector, targets []
 	// A member list can be large, so each one is merged into allViews and then dropped.
 	var allViews views
 	failed := map[int]observation{}
+	progress, _ := coll.Progress.(func(done, total int, server Server))
 	done, total := 0, 0
 	for _, server := range targets {
 		if !hasLeft(server.member) {
@@ -142,9 +143,9 @@ func (r *Report) collectServers(ctx context.Context, coll *collector, targets []
 		} else if obs.view == nil {
 			failed[i] = obs
 		}
-		if coll.progress != nil && !hasLeft(m) {
+		if progress != nil && !hasLeft(m) {
 			done++
-			coll.progress(done, total, *servers[i])
+			progress(done, total, *servers[i])
 		}
 	}
 	// The explanation of a failure depends on how the other servers responded, which is known now.
@@ -165,7 +166,7 @@ func (r *Report) collectServers(ctx context.Context, coll *collector, targets []
 func (c *collector) probeMember(ctx context.Context, server target) observation {
 	if hasLeft(server.member) {
 		server.ignoresOthers = true // Its address may have passed to another cluster that has no leader yet.
-		limit := c.gracePeriod()
+		limit := c.GracePeriod()
 		if deadline, ok := ctx.Deadline(); ok {
 			limit = min(limit, time.Until(deadline)/2)
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 )
 
 // ErrNotChecked reports that a server could not be checked at its own address.
@@ -65,7 +66,7 @@ func requireAllChecked(regions ...*Region) error {
 				continue
 			}
 			advice.addressMayBeWrong = advice.addressMayBeWrong || !errors.As(s.NotChecked, new(rightAddressError))
-			advice.hasTriedHTTPS = advice.hasTriedHTTPS || isHTTPS(s.Address)
+			advice.hasTriedHTTPS = advice.hasTriedHTTPS || surveyopts.IsHTTPS(s.Address)
 			advice.isPermanent = advice.isPermanent || s.Guessed && errors.As(s.NotChecked, new(otherAgentError))
 			cause := show.Error(s.NotChecked)
 			if serversByCause[cause] == nil {

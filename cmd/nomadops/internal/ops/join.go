@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +13,8 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
-	"github.com/nomad-go/nomad/internal/surveyhook"
+	"github.com/nomad-go/nomad/internal/reach"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
@@ -135,8 +135,7 @@ func (j *joiner) join(ctx context.Context) (*joinResult, error) {
 	})
 	// -timeout limits the whole command, and so would let one server that hangs use up all its time.
 	timeout := survey.WithTimeout(min(j.opts.timeout, survey.DefaultTimeout))
-	options := j.conn.lookOptions(checkingAll(j.opts.allChecked), onWait, timeout)
-	ctx = surveyhook.WithProgress(ctx, surveyhook.Progress{Interval: j.opts.every, Note: j.noteOnce})
+	options := j.conn.lookOptions(checkingAll(j.opts.allChecked), onWait, timeout, surveyopts.WithJoinProgress(j.opts.every, j.noteOnce))
 	client := j.conn.listingAll(j.client)
 	var problems []string
 	_, err := warmUp(ctx, j.conn, j.out, func() (any, error) {
@@ -258,8 +257,7 @@ func (j *joiner) separateServers(ctx context.Context, members *nomad.Members) ([
 	}
 	var names []string
 	for _, member := range bootstrapped {
-		raftAddress := net.JoinHostPort(member.Addr.String(), member.Tags["port"])
-		if !slices.Contains(peers, raftAddress) {
+		if !slices.Contains(peers, reach.RaftAddress(member)) {
 			names = append(names, member.Name)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -58,10 +59,10 @@ func noServer(nomad.Member) bool    { return false }
 
 // checkingAll returns the option for the value of -all-checked.
 func checkingAll(allChecked bool) survey.Option {
-	if allChecked {
-		return survey.WithAllServersChecked()
-	}
-	return survey.WithUncheckedServers()
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.AcceptsUnchecked = !allChecked
+		return nil
+	})
 }
 
 // allRegions makes a look cover every region, even if -region is set.

@@ -9,7 +9,6 @@ import (
 	"github.com/urfave/cli/v3"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/surveyhook"
 	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -71,9 +70,19 @@ type problemList interface {
 	Problems() []error
 }
 
-// isRemovable reports whether nomadops remove can remove a server.
+// isRemovable reports whether nomadops remove can remove a server that is not alive. Its region needs a
+// leader, and each server there that is alive must have been checked at an address of its own.
 func isRemovable(cluster *survey.Cluster, dead nomad.Member) bool {
-	return slices.ContainsFunc(allServers(cluster), func(s survey.RegionServer) bool {
-		return s.Member.Name == dead.Name && surveyhook.IsRemovable(s)
-	})
+	for _, region := range cluster.Regions {
+		i := slices.IndexFunc(region.Servers, func(s survey.RegionServer) bool { return s.Member.Name == dead.Name })
+		if i < 0 {
+			continue
+		}
+		address := region.Servers[i].Address
+		isObstacle := func(s survey.RegionServer) bool {
+			return s.Member.Status == nomad.StatusAlive && (s.NotChecked != nil || s.Address == address)
+		}
+		return region.HasLeader == survey.Yes && address != "" && !slices.ContainsFunc(region.Servers, isObstacle)
+	}
+	return false
 }

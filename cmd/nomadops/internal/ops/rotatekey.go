@@ -284,7 +284,7 @@ func (r *rotation) removalCommand(ctx context.Context, absent nomad.Member, memb
 	if absent.Region() == members.ServerRegion && isRemovable(r.cluster, absent) {
 		return "nomadops remove " + name
 	}
-	lister := members.ServerName + "." + members.ServerRegion
+	lister := reach.ResponderName(members)
 	for _, server := range allServers(r.cluster) {
 		if server.Member.Name == lister && server.NotChecked == nil {
 			return "nomad server force-leave -prune -address=" + show.Argument(server.Address) + r.serverNameFlag(ctx, server) + " " + name
