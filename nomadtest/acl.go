@@ -31,17 +31,19 @@ const (
 	agentRead
 	agentWrite
 	nodeRead
+	operatorRead
 	management // only management tokens have this permission
 	anyToken   // any valid token is enough, including the anonymous one
 )
 
 // permissions maps each right that a token can have to the permissions that it grants.
 var permissions = map[string][]permission{
-	"agent:read":  {agentRead},
-	"agent:write": {agentRead, agentWrite},
-	"node:read":   {nodeRead},
-	"node:write":  {nodeRead},
-	"management":  {agentRead, agentWrite, nodeRead, management},
+	"agent:read":    {agentRead},
+	"agent:write":   {agentRead, agentWrite},
+	"node:read":     {nodeRead},
+	"node:write":    {nodeRead},
+	"operator:read": {operatorRead},
+	"management":    {agentRead, agentWrite, nodeRead, operatorRead, management},
 }
 
 // predefinedTokens maps the valid predefined tokens to their rights.
@@ -58,9 +60,9 @@ var isUUID = regexp.MustCompile(`(?i)^[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4
 
 // Token adds a token to agents with ACLs, or changes the rights of an existing token.
 //
-// Each right is one of agent:read, agent:write, node:read, node:write and management. A token has
-// all the rights that you list. An empty secret stands for the anonymous token, which has no rights
-// by default.
+// Each right is one of agent:read, agent:write, node:read, node:write, operator:read and
+// management. A token has all the rights that you list. An empty secret stands for the anonymous
+// token, which has no rights by default.
 //
 // Token panics if a right is unknown, or if the secret is neither empty nor a UUID.
 func Token(secret string, rights ...string) AgentOption {

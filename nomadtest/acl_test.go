@@ -334,3 +334,18 @@ func TestJoinRequiresAgentWrite(t *testing.T) {
 		assert.Equal(t, c.want == nil, strings.Contains(view(t, cluster.Client("server-1")), "server-2"), c.version)
 	}
 }
+
+func TestOperatorRead(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.ACLs())
+	for path, isAllowed := range map[string]bool{
+		"/v1/operator/autopilot/health":        true,
+		"/v1/operator/autopilot/configuration": true,
+		"/v1/operator/scheduler/configuration": true,
+		"/v1/operator/raft/configuration":      false, // Nomad wants a management token for this one.
+	} {
+		_, err := cluster.Client("server-1", nomad.WithToken(cluster.AddToken("operator:read"))).Do(t.Context(), &nomad.Request{Path: path}, nil)
+		assert.Equal(t, isAllowed, err == nil, "%s: %v", path, err)
+		_, err = cluster.Client("server-1", nomad.WithToken(nomadtest.NodeReadToken)).Do(t.Context(), &nomad.Request{Path: path}, nil)
+		assert.ErrorIs(t, err, nomad.ErrPermissionDenied, path)
+	}
+}

@@ -401,3 +401,20 @@ func TestEverythingAtOnce(t *testing.T) {
 	}
 	cluster.Close()
 }
+
+func TestAddServerWithRemovedName(t *testing.T) {
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	old, client := cluster.Agent("server-3"), cluster.Client("server-1")
+	old.Stop()
+	assert.Panics(t, func() { cluster.AddServer("server-3") }, "the name is still a member's")
+
+	require.NoError(t, client.Agent.ForceLeave(t.Context(), "server-3.global", nomad.RemoveFromMembers()))
+	added := cluster.AddServer("server-3")
+	old.Start()
+	assert.False(t, old.Running())
+	assert.Same(t, added, cluster.Agent("server-3"))
+	assert.NotEqual(t, old.ServerID(), added.ServerID())
+	peers, err := client.Status.Peers(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, []string{cluster.Agent("server-1").RPCAddr(), cluster.Agent("server-2").RPCAddr(), added.RPCAddr()}, peers)
+}

@@ -123,7 +123,7 @@ func (a *machine) serveSchedulerConfiguration(r *http.Request) (any, error) {
 	if isWrite(r) {
 		return nil, errorf(400, "Error parsing scheduler config: Request body is empty")
 	}
-	return a.readState(r, management, func(server *machine, _ query) (any, error) {
+	return a.readState(r, operatorRead, func(server *machine, _ query) (any, error) {
 		if server.pool.leader(server.region) == nil {
 			return nil, errorf(500, "scheduler config not initialized yet")
 		}
@@ -161,7 +161,7 @@ func (a *machine) serveAutopilotHealth(r *http.Request) (any, error) {
 		Healthy, Voter                                      bool
 		StableSince                                         string
 	}
-	return a.readState(r, management, func(s *machine, _ query) (any, error) {
+	return a.readState(r, operatorRead, func(s *machine, _ query) (any, error) {
 		raft := s.pool.raft(s.region)
 		servers := []server{}
 		voters := []string{}
@@ -201,7 +201,7 @@ func (a *machine) serveAutopilotConfiguration(r *http.Request) (any, error) {
 	case r.Method != http.MethodGet:
 		return nil, invalidMethod(404)
 	}
-	return a.readState(r, management, func(server *machine, _ query) (any, error) {
+	return a.readState(r, operatorRead, func(server *machine, _ query) (any, error) {
 		return constant("autopilot/configuration"), nil
 	})
 }
