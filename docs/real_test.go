@@ -41,7 +41,7 @@ func TestProgramsOnRealServers(t *testing.T) {
 	if binary == "" {
 		t.Skip("it requires a binary of Nomad in NOMAD_BIN")
 	}
-	options := realcluster.Options{Binary: binary, TLS: true, ACLs: true}
+	options := realcluster.Options{Binary: binary, TLS: true, ACLs: true, Workers: true}
 	cluster, err := realcluster.Start(t.Context(), options)
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)

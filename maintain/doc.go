@@ -4,20 +4,23 @@
 //   - [Remove] takes a dead server out of Raft and out of every list of members.
 //   - [Restart] restarts the servers of a region one after the other.
 //
-// This joins a new server, and then removes a dead one:
+// This removes a dead server, and then joins a new one. In that order, the new server can have the old
+// one's name or address:
 //
-//	if err := maintain.Join(ctx, client, []string{"10.0.0.4:4648"}); err != nil {
+//	if err := maintain.Remove(ctx, client, "server-3.global"); err != nil {
 //		return err
 //	}
-//	if err := maintain.Remove(ctx, client, "server-3.global"); err != nil {
+//	// Start the new server.
+//	if err := maintain.Join(ctx, client, []string{"10.0.0.4:4648"}); err != nil {
 //		return err
 //	}
 //
 // The methods Join and ForceLeave of nomad.Agent are one request each, and make none of these checks.
 //
-// The functions take the options of package survey. They ask each server at its own HTTP address,
-// which is guessed as [survey.WithAddress] describes, and [survey.WithOnWait] logs why they wait. If
-// you can reach only a load balancer, pass [survey.WithUncheckedServers].
+// The functions take the options of package survey, and one list can serve all three. They ask each
+// server at its own HTTP address, which is guessed as [survey.WithAddress] describes, and
+// [survey.WithOnWait] logs why they wait. If you can reach only a load balancer, pass
+// [survey.WithUncheckedServers].
 //
 // No check reserves anything, so run only one of these functions in a region at a time. Give each a
 // context with a deadline.

@@ -7,49 +7,61 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
-	"github.com/nomad-go/nomad/internal/surveyopts"
 	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
-// Join makes the Client's server join the servers at the given gossip addresses, and waits until all
-// of them are alive members. It retries for a server that starts late, and it is safe to run it again.
+// Join joins the servers at the given gossip addresses to the Client's, and waits until all of them are
+// alive members. It retries for a server that starts late, and it is safe to run it again.
 //
 // The addresses have the forms that [nomad.Agent.Join] accepts. Give those that the servers advertise,
 // or names that this machine can resolve to them. Join succeeds only if every IPv4 address of a name,
-// or every IPv6 address, is a member, and so is every server that the Client lists. The first of
-// those that responds makes the join.
+// or every IPv6 address, is a member, and so is every server that the Client lists.
 //
-// Joining two clusters that have the same region name can replace the data of one with the other's,
-// and a new server with bootstrap_expect = 1 is already a cluster of its own. So before each join, Join
-// asks the Client's agents, and each server that is not a member yet, for their Raft peers. If two of
-// them have peers in one region but share none, it joins nothing and fails with [nomad.ErrConflict].
-// The check misses a server that has the Raft address of a dead peer, and it cannot stop retry_join
-// or Consul from joining the two clusters.
+// The joins are made by the first of the Client's servers that has Raft peers, or else by the first
+// that responds. Behind a load balancer or a client agent, that server must be reachable at its own
+// HTTP address, or the error is a [survey.ErrNotChecked]. Servers with data are joined before empty
+// ones, which would otherwise form a second cluster.
 //
-// A server that is not a member yet is asked at its HTTP address, and gets no credentials. The
-// function of [survey.WithAddress] is called with its gossip address in Addr and Port, and also as its
-// Name unless the address begins with a name. A server that cannot be asked is joined only if no server
-// that was asked has any data, or with [survey.WithUncheckedServers]. Otherwise Join waits for it, and
-// the reason is a [survey.ErrNotChecked].
+// Before each join, Join asks all of these servers who they are. It fails with [nomad.ErrConflict] if
+//
+//   - two of them are separate clusters with the same region name, because the data of one could
+//     replace the other's. A new server with bootstrap_expect = 1 is already a cluster of its own.
+//   - one has the address or the ID of a member with another name, because that costs a vote.
+//     [Remove] a dead member before another server takes its place. With ACLs, an empty server cannot
+//     tell its name, so if it has the dead member's, give its address as NAME.REGION/ADDRESS.
+//
+// With ACLs, a server that has not joined cannot tell its ID or its fellow members either. Join then
+// reports a running member's ID only after the join, and misses that an empty server has joined another
+// cluster which has no quorum. A dead member's address is also reported only afterwards if the Client
+// lists none of the cluster's servers. Nothing here stops retry_join, Consul, or the gossip that goes
+// on at a dead member's address, from making a join.
+//
+// A server is asked at its HTTP address, and gets no credentials unless it shows the cluster's peers.
+// For one that is not a member, the function of [survey.WithAddress] is called with its gossip address
+// in Addr and Port, and also as its Name unless the address begins with a name. A server that cannot be
+// asked is joined only while no server is known to have data, and counts as empty once that has brought
+// no peers for 10 s. Otherwise Join waits for it, and the reason is a [survey.ErrNotChecked]. With
+// [survey.WithUncheckedServers], it is joined unasked.
 //
 // It fails at once if none of the Client's agents responds, and with [nomad.ErrJoinFailed] if a server
 // has another gossip key. When the context ends, the error wraps the context's error and the last
 // reason for waiting.
 //
 // It uses the ACL capability node:read to list the members. Without it, as in a new cluster that has no
-// token yet, it waits until the servers are Raft peers instead. From Nomad 2.1 on it requires
-// agent:write.
+// token yet, it cannot compare names and IDs, and waits until the servers are Raft peers. From Nomad 2.1
+// on it requires agent:write.
 func Join(ctx context.Context, client *nomad.Client, addresses []string, opts ...survey.Option) error {
 	j, err := newJoiner(ctx, client, addresses, opts)
 	if err != nil {
 		return err
 	}
+	defer j.close()
 	ctx = nomad.FailFast(ctx) // Each attempt reports what is missing now.
 	waiting := reporter{onWait: j.settings.OnWait}
 	var last error
@@ -70,20 +82,30 @@ func Join(ctx context.Context, client *nomad.Client, addresses []string, opts ..
 	}
 }
 
-// A joiner holds the arguments of Join.
+// A joiner holds the arguments of Join, and what it has done so far.
 type joiner struct {
-	client    *nomad.Client
-	agents    []*nomad.Client // agents has a copy of client for each of its addresses.
+	*asker
+	agents    []*nomad.Client // agents has a copy of the Client for each of its addresses.
 	addresses []string
-	settings  surveyopts.Settings
+
+	// histories has an entry for the address of each step that was considered.
+	histories map[string]*history
 }
+
+// A history records the joins that were tried for one server.
+type history struct {
+	joinedAt  time.Time // joinedAt is the time of the first join that succeeded.
+	failure   error     // failure says why the last join has failed.
+	hasFailed bool      // hasFailed is set once any join has failed.
+}
+
+func (h *history) isJoined() bool { return !h.joinedAt.IsZero() }
 
 func newJoiner(ctx context.Context, client *nomad.Client, addresses []string, opts []survey.Option) (*joiner, error) {
 	settings, err := readSettings("Join", client, opts)
 	if err != nil {
 		return nil, err
 	}
-	j := &joiner{client: client, settings: settings}
 	// Agent.Join checks its arguments first, and sends nothing if its context has ended. Until then, an
 	// address must not be looked up or shown, because it could contain a password.
 	canceled, cancel := context.WithCancel(ctx)
@@ -91,6 +113,11 @@ func newJoiner(ctx context.Context, client *nomad.Client, addresses []string, op
 	if _, err := client.Agent.Join(canceled, addresses...); errors.Is(err, nomad.ErrInvalidArgument) {
 		return nil, err
 	}
+	// An agent would pass requests on to the Client's region, which it may not know yet.
+	if client, err = client.With(nomad.WithRegion("")); err != nil {
+		return nil, err
+	}
+	j := &joiner{asker: newAsker(client, settings), histories: map[string]*history{}}
 	for _, address := range addresses {
 		j.addresses = append(j.addresses, strings.TrimSpace(address))
 	}
@@ -98,104 +125,88 @@ func newJoiner(ctx context.Context, client *nomad.Client, addresses []string, op
 	return j, err
 }
 
-// attempt checks the sides, makes the joins that are safe, and returns what is still missing. The
-// error is not nil if another attempt would not help.
+func (j *joiner) historyOf(address string) *history {
+	if j.histories[address] == nil {
+		j.histories[address] = new(history)
+	}
+	return j.histories[address]
+}
+
+// attempt asks all servers, looks for a conflict and makes one join, until each join that is safe has
+// been tried once. It returns what is still missing. The error is not nil if waiting would not help.
 func (j *joiner) attempt(ctx context.Context) (problems, error) {
-	var targets []*target
-	for _, address := range j.addresses {
-		targets = append(targets, newTarget(ctx, address))
-	}
-	listed := j.askAgents(ctx, false)
-	first, err := firstResponding(listed)
-	if err == nil && (first.members == nil || slices.ContainsFunc(targets, func(t *target) bool { return !t.isAmong(first.members) })) {
-		listed = j.askAgents(ctx, true)
-		first, err = firstResponding(listed)
-	}
-	if err != nil {
-		return nil, err
-	}
-	sides := slices.Concat(listed, j.askTargets(ctx, targets, listed, first.members))
-	if err := findConflict(sides); err != nil {
-		return nil, err
-	}
-	if err := findDoubt(sides); err != nil && !j.settings.AcceptsUnchecked {
-		return problems{err}, nil
-	}
-	joinsUnasked := j.settings.AcceptsUnchecked || !slices.ContainsFunc(sides, (*side).mayHaveData)
-
-	var found problems
-	var contacted []*target
-	maker := &maker{agents: slices.Concat(responding(listed), []*nomad.Client{j.client})}
-	for _, t := range targets {
-		problem, err := j.join(ctx, maker, t, joinsUnasked)
-		switch {
-		case err != nil:
-			return nil, err
-		case problem == nil:
-			contacted = append(contacted, t)
-		default:
-			found = append(found, fmt.Errorf("%s: %w%s", show.Line(t.address), problem, show.WrongPort(t.address, show.GossipPort)))
-		}
-	}
-	if slices.ContainsFunc(found, func(err error) bool { return errors.Is(err, errWrongKey) }) {
-		return nil, found
-	}
-	unconfirmed, err := j.confirm(ctx, maker.agents[0], contacted)
-	return append(found, unconfirmed...), err
-}
-
-func firstResponding(sides []*side) (*side, error) {
-	if i := slices.IndexFunc(sides, func(s *side) bool { return s.err == nil }); i >= 0 {
-		return sides[i], nil
-	}
-	return nil, sides[0].err
-}
-
-// responding returns the clients of the sides that have responded.
-func responding(sides []*side) []*nomad.Client {
-	var clients []*nomad.Client
-	for _, s := range sides {
-		if s.err == nil {
-			clients = append(clients, s.client)
-		}
-	}
-	return clients
-}
-
-// A maker sends joins to the first of its agents that is a server.
-type maker struct{ agents []*nomad.Client }
-
-func (m *maker) join(ctx context.Context, addresses []string) (*nomad.JoinResult, error) {
+	tried := map[*history]bool{}
 	for {
-		result, err := m.agents[0].Agent.Join(ctx, addresses...)
-		if !errors.Is(err, nomad.ErrServerOnly) || len(m.agents) == 1 {
-			return result, err
+		r, err := j.askAll(ctx)
+		if joined := j.joinedAddresses(); err != nil && joined != nil {
+			err = fmt.Errorf("the join with %s was made, but cannot be confirmed: %w", strings.Join(joined, ", "), err)
 		}
-		m.agents = m.agents[1:]
+		if err != nil {
+			return nil, err
+		}
+		if err := r.findConflict(); err != nil {
+			return nil, problems{err}
+		}
+		if r.isWarmingUp {
+			return problems{fmt.Errorf("%s does not accept the ACL token yet", r.maker.address)}, nil
+		}
+		steps := slices.DeleteFunc(r.safeSteps(), func(s step) bool { return tried[s.history] })
+		if len(steps) == 0 {
+			return r.findMissing(), nil
+		}
+		next := steps[0]
+		switch err := j.take(ctx, next); {
+		case err == nil:
+			tried[next.history] = true
+		case errors.Is(err, nomad.ErrServerOnly) && j.whyNotOneServer(next.maker.address) == nil:
+			j.setVerdict(next.maker.address, err) // The next round chooses another agent.
+		default:
+			return nil, err
+		}
 	}
 }
 
-// join joins the servers of a target as far as that is safe. Each target gets a request of its own,
-// because the response says only how many joins have succeeded. problem is nil if one has.
-func (j *joiner) join(ctx context.Context, maker *maker, t *target, joinsUnasked bool) (problem, err error) {
-	addresses := []string{t.address}
-	if !joinsUnasked && t.whyUnasked() != nil {
-		if addresses = t.checkedAddresses(); addresses == nil {
-			return t.whyUnasked(), nil
+// take makes the join of a step, and records its result. It returns only errors that end Join.
+func (j *joiner) take(ctx context.Context, s step) error {
+	result, err := s.maker.client.Agent.Join(ctx, s.address)
+	if err == nil {
+		s.history.failure = nil
+		s.history.joinedAt = cmp.Or(s.history.joinedAt, time.Now())
+		if result.Warning != "" {
+			j.settings.OnJoinNote(result.Warning)
 		}
-		t.isPartlyJoined = true
+		return nil
 	}
-	result, err := maker.join(ctx, addresses)
-	if response, ok := errors.AsType[*nomad.APIError](err); ok && errors.Is(err, nomad.ErrJoinFailed) {
-		return joinFailure(response, t.address), nil
+	response, ok := errors.AsType[*nomad.APIError](err)
+	switch {
+	case ok && errors.Is(err, nomad.ErrJoinFailed):
+		err = joinFailure(response, s.address)
+	case !s.isReversed:
+		return err
 	}
-	if err != nil {
-		return nil, err
+	if errors.Is(err, errWrongKey) {
+		return problems{problemAt(s.label, err)}
 	}
-	if result.Warning != "" {
-		j.settings.OnJoinNote(result.Warning)
+	s.history.failure = err
+	s.history.hasFailed = true
+	return nil
+}
+
+// joinedAddresses returns the sorted addresses for which a join has succeeded.
+func (j *joiner) joinedAddresses() []string {
+	var joined []string
+	for address, h := range j.histories {
+		if h.isJoined() {
+			joined = append(joined, show.Line(address))
+		}
 	}
-	return nil, nil
+	slices.Sort(joined)
+	return joined
+}
+
+// problemAt returns the error for a server that could not be joined at an address.
+func problemAt(address string, err error) error {
+	return fmt.Errorf("%s: %w%s", show.Line(address), err, show.WrongPort(address, show.GossipPort))
 }
 
 // errWrongKey is the kind of error for a wrong gossip key or gossip port, which no retry can fix.
@@ -220,49 +231,4 @@ func joinFailure(response *nomad.APIError, address string) error {
 		return refuse(errWrongKey, "the server has a different gossip key; check server.encrypt: %s", reason)
 	}
 	return refuse(nomad.ErrJoinFailed, "%s", reason)
-}
-
-// confirm returns a problem for each contacted target, and each server that the Client lists, that is
-// not in the pool of the agent which has made the joins. A successful join does not prove membership,
-// because the pool rejects a server whose name is taken, and a server can join itself.
-func (j *joiner) confirm(ctx context.Context, agent *nomad.Client, contacted []*target) (problems, error) {
-	var others []*side
-	if len(j.agents) > 1 {
-		others = j.askAgents(ctx, false)
-	}
-	pool := j.askAgent(ctx, agent, slices.ContainsFunc(others, func(s *side) bool { return s.err == nil && s.members == nil }))
-	if pool.members == nil && !isRefusedByNomad(pool.membersErr) {
-		var addresses []string
-		for _, t := range contacted {
-			addresses = append(addresses, show.Line(t.address))
-		}
-		if addresses == nil {
-			return nil, pool.membersErr
-		}
-		return nil, fmt.Errorf("the join with %s was made, but cannot be confirmed: %w", strings.Join(addresses, ", "), pool.membersErr)
-	}
-	var found problems
-	for _, t := range contacted {
-		err := t.checkJoined(pool)
-		if err != nil && t.isPartlyJoined {
-			err = t.whyUnasked()
-		}
-		if err != nil {
-			found = append(found, fmt.Errorf("%s: %w", show.Line(t.address), err))
-			continue
-		}
-		j.settings.OnJoinNote("joined " + t.address)
-	}
-	for _, listed := range others {
-		if err := listed.checkInPool(ctx, pool); err != nil {
-			found = append(found, fmt.Errorf("%s: %w", listed.address, err))
-		}
-	}
-	return found, nil
-}
-
-// isRefusedByNomad reports whether an agent, and not a proxy's web page, has refused the token.
-func isRefusedByNomad(err error) bool {
-	response, ok := errors.AsType[*nomad.APIError](err)
-	return ok && acltoken.IsRefused(err) && !reach.IsWebPage(response)
 }

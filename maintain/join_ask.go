@@ -1,226 +1,235 @@
 package maintain
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
+	"maps"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
+	"github.com/nomad-go/nomad/internal/surveyopts"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
-// This file asks the servers that are to be joined for their Raft peers. Their HTTP addresses are
-// usually guessed, so the hard part is to be sure that a response comes from such a server, and not
-// from an agent of the cluster that it is to join.
+// An asker asks one HTTP address at a time about its cluster. It is safe for concurrent use.
+type asker struct {
+	client   *nomad.Client
+	settings surveyopts.Settings
 
-// An inquiry is the question to one server that is not a member yet.
-type inquiry struct {
-	*joiner
-	target *target
-	server *targetServer
-	listed []*side
+	mu        sync.Mutex
+	anonymous map[string]*nomad.Client // anonymous has a client without credentials for each region.
 
-	addresses []string // addresses are those at which the server may listen for HTTP.
-
-	// members is the pool that the server is to join. It is nil if it could not be listed.
-	members *nomad.Members
+	// verdicts says for each address that was probed why it is not that of one server, and holds nil if
+	// it is. A verdict is final, because repeated probes would sooner or later miss a load balancer.
+	verdicts map[string]error
 }
 
-// askTargets returns the sides of the targets' servers that are neither members nor listed by the
-// Client. It sets unasked in each server that is neither and has not responded.
-func (j *joiner) askTargets(ctx context.Context, targets []*target, listed []*side, members *nomad.Members) []*side {
-	var inquiries []inquiry
-	for _, t := range targets {
-		for _, server := range t.servers {
-			if in := (inquiry{joiner: j, target: t, server: server, listed: listed, members: members}); !in.isKnown(ctx) {
-				in.addresses = in.httpAddresses()
-				inquiries = append(inquiries, in)
-			}
+func newAsker(client *nomad.Client, settings surveyopts.Settings) *asker {
+	return &asker{client: client, settings: settings, anonymous: map[string]*nomad.Client{}, verdicts: map[string]error{}}
+}
+
+func (a *asker) close() {
+	for _, client := range a.anonymous {
+		client.Close()
+	}
+}
+
+var errSeveralServers = errors.New("several servers respond there")
+
+// whyNotOneServer returns an error if an address is known to be that of a load balancer or a client agent.
+func (a *asker) whyNotOneServer(address string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.verdicts[address]
+}
+
+func (a *asker) setVerdict(address string, verdict error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.verdicts[address] = verdict
+}
+
+// askListed asks an address of the Client.
+func (a *asker) askListed(ctx context.Context, agent *nomad.Client) *side {
+	s := a.ask(ctx, agent)
+	if name := reach.ServerNameOffered(s.err); name != "" {
+		// The Client lists servers of several regions, and can expect only one name.
+		if renamed, err := agent.With(nomad.WithServerName(name)); err == nil {
+			s = a.ask(ctx, renamed)
 		}
 	}
-	if len(inquiries) == 0 {
-		return nil
+	if u, err := url.Parse(s.address); s.members == nil && err == nil && u.Hostname() != "" {
+		s.ips, _ = reach.HostAddresses(ctx, u.Hostname()) // Without them, the agent is matched to no member.
 	}
-	memberAddresses := j.memberAddresses(members)
-	var mu sync.Mutex
-	var all []*side
-	add := func(sides ...*side) {
-		mu.Lock()
-		defer mu.Unlock()
-		all = append(all, sides...)
-	}
-	var asking sync.WaitGroup
-	for _, in := range inquiries {
-		asking.Go(func() {
-			sides, err := in.ask(ctx, in.ownAddresses(inquiries, memberAddresses))
-			in.server.unasked = err
-			add(sides...)
-		})
-	}
-	// A server that has joined a region without a quorum gets no peers, but would be a bridge to its data.
-	if !slices.ContainsFunc(listed, (*side).mayHaveData) {
-		for _, address := range memberAddresses {
-			asking.Go(func() { add(j.askAt(ctx, address, "", func(*side) bool { return false })) })
-		}
-	}
-	asking.Wait()
-	slices.SortFunc(all, func(a, b *side) int { return strings.Compare(a.address, b.address) })
-	return all
+	return s
 }
 
-// memberAddresses returns the HTTP addresses at which the alive members may listen. members can be nil.
-func (j *joiner) memberAddresses(members *nomad.Members) []string {
-	var addresses []string
-	for member := range cmp.Or(members, new(nomad.Members)).All() {
-		if member.Status == nomad.StatusAlive {
-			addresses = append(addresses, j.settings.GuessAddresses(j.client, member)...)
-		}
-	}
-	slices.Sort(addresses)
-	return slices.Compact(addresses)
-}
-
-// ownAddresses returns the server's HTTP addresses without those that stand for another server too, as
-// on a machine with several servers. A guess for a member is no evidence, so it is left to isFromAnotherAgent.
-func (in inquiry) ownAddresses(all []inquiry, memberAddresses []string) []string {
-	return slices.DeleteFunc(slices.Clone(in.addresses), func(address string) bool {
-		isShared := func(other inquiry) bool {
-			return other.gossipAddress() != in.gossipAddress() && slices.Contains(other.addresses, address)
-		}
-		return slices.ContainsFunc(all, isShared) || in.settings.Address != nil && slices.Contains(memberAddresses, address)
-	})
-}
-
-func (in inquiry) gossipAddress() netip.AddrPort {
-	const defaultPort = 4648
-	return netip.AddrPortFrom(in.server.ips[0], cmp.Or(in.target.port, defaultPort))
-}
-
-// isKnown reports whether the server is an alive member, or one of the Client's agents. It
-// marks the side of such an agent as a target.
-func (in inquiry) isKnown(ctx context.Context) bool {
-	if in.target.isMember(in.server, in.members) {
-		return true
-	}
-	i := slices.IndexFunc(in.listed, func(s *side) bool {
-		if self, ok := s.self(); ok {
-			return self.Status == nomad.StatusAlive && in.target.isAt(in.server, self)
-		}
-		return s.err == nil && in.isAloneAt(ctx, s)
-	})
-	if i >= 0 {
-		in.listed[i].isTarget = true
-	}
-	return i >= 0
-}
-
-// isAloneAt reports whether an agent that cannot say who it is, because it does not know the ACL token
-// yet, has the server's IP address, and no other server is known to have it.
-func (in inquiry) isAloneAt(ctx context.Context, s *side) bool {
-	if !slices.ContainsFunc(s.hostAddresses(ctx), func(ip netip.Addr) bool { return slices.Contains(in.server.ips, ip) }) {
-		return false
-	}
-	if in.members != nil {
-		return !in.sharesIPWithMember()
-	}
-	// Without a list of members, only the ports can show a peer on the same machine. Raft's is usually
-	// the one before the gossip port, as 4647 is before 4648.
-	return in.target.port == 0 || !s.hasPeer(func(peer netip.AddrPort) bool {
-		return slices.Contains(in.server.ips, peer.Addr().Unmap()) && peer.Port()+1 != in.target.port
-	})
-}
-
-// sharesIPWithMember reports whether an alive member has the server's IP address.
-func (in inquiry) sharesIPWithMember() bool {
-	return in.members != nil && slices.ContainsFunc(in.members.Members, func(m nomad.Member) bool {
-		return m.Status == nomad.StatusAlive && slices.Contains(in.server.ips, m.Addr.Unmap())
-	})
-}
-
-// httpAddresses returns the addresses at which the server may listen for HTTP.
-func (in inquiry) httpAddresses() []string {
-	var addresses []string
-	for _, ip := range in.server.ips {
-		member := nomad.Member{Name: cmp.Or(in.target.name, in.target.gossipAddress(ip)), Addr: ip, Port: in.target.port}
-		addresses = append(addresses, in.settings.GuessAddresses(in.client, member)...)
-	}
-	return addresses
-}
-
-// ask returns a side for each address at which the server may have responded, or else why there is
-// none. It does not stop at the first, which could be a load balancer on the server's machine.
-func (in inquiry) ask(ctx context.Context, addresses []string) ([]*side, error) {
-	if len(addresses) == 0 {
-		return nil, errors.New("it has no known HTTP address of its own")
-	}
-	sides := make([]*side, len(addresses))
-	var asking sync.WaitGroup
-	for i, address := range addresses {
-		asking.Go(func() {
-			sides[i] = in.askAt(ctx, address, "", func(s *side) bool { return in.settings.Address == nil && in.isFromAnotherAgent(ctx, s) })
-			sides[i].isTarget = true
-		})
-	}
-	asking.Wait()
-	first := sides[0]
-	if sides = slices.DeleteFunc(sides, func(s *side) bool { return s.err != nil }); len(sides) == 0 {
-		return nil, fmt.Errorf("%s: %s", first.address, reach.Reason(first.err))
-	}
-	return sides, nil
-}
-
-// askAt asks a server at one address without credentials. region selects the name to expect in one of
-// Nomad's own certificates, and is empty for the name that the Client expects. isWrong reports whether
-// the response is from another agent, and may send it more requests.
-func (j *joiner) askAt(ctx context.Context, address, region string, isWrong func(*side) bool) *side {
-	// The copy only completes the address, which gets the Client's scheme if it has none.
-	direct, err := survey.Direct(j.client, address, nomad.RoleServer, region)
-	if err != nil {
-		return &side{address: "its HTTP address", err: err}
-	}
-	address = direct.Address()
-	verifier, err := reach.NewVerifier(j.client, nomad.RoleServer, region, nomad.WithAddress(address), nomad.WithRetries(0))
+// askAnonymously asks an address without credentials, and adds them only if isTrusted accepts what it
+// has said. region selects the name to expect in one of Nomad's own certificates, and can be empty.
+func (a *asker) askAnonymously(ctx context.Context, address, region string, isTrusted func(*side) bool) *side {
+	anonymous, err := a.anonymousClient(address, region)
 	if err != nil {
 		return &side{address: address, err: err}
 	}
-	defer verifier.Close()
-	s := j.askSide(ctx, verifier)
+	s := a.ask(ctx, anonymous)
 	if name := reach.ServerNameOffered(s.err); name != "" && region == "" {
 		// The server is in another region, as it is when two regions are federated.
 		if other := strings.TrimSuffix(strings.TrimPrefix(name, "server."), ".nomad"); other != "" {
-			return j.askAt(ctx, address, other, isWrong)
+			return a.askAnonymously(ctx, address, other, isTrusted)
 		}
 	}
 	if response, ok := errors.AsType[*nomad.APIError](s.err); ok && response.StatusCode < 500 {
 		s.err = fmt.Errorf("the response is not from a Nomad agent (status %d)", response.StatusCode)
 	}
-	if s.err == nil && isWrong(s) {
-		s.err = errors.New("another agent responds there")
+	if s.err != nil || !isTrusted(s) {
+		return s
+	}
+	s.client, s.err = survey.Direct(a.client, address, nomad.RoleServer, region)
+	if s.err == nil && s.members == nil {
+		a.askMembers(ctx, s)
 	}
 	return s
 }
 
-// isFromAnotherAgent reports whether the response at a guessed address may come from another agent
-// than the server, such as one that runs on the same machine.
-func (in inquiry) isFromAnotherAgent(ctx context.Context, s *side) bool {
-	switch {
-	case slices.ContainsFunc(in.listed, func(listed *side) bool { return listed.address == s.address }):
-		return true // isKnown has not recognized that agent as the server.
-	case !slices.ContainsFunc(in.listed, s.sharesPeer):
-		return false
-	case in.sharesIPWithMember():
-		return true
+func (a *asker) anonymousClient(address, region string) (*nomad.Client, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.anonymous[region] == nil {
+		client, err := reach.NewVerifier(a.client, nomad.RoleServer, region, nomad.WithRetries(0))
+		if err != nil {
+			return nil, err
+		}
+		a.anonymous[region] = client
 	}
-	// A client agent responds at once, and a server without a leader only after 5 s.
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	return a.anonymous[region].With(nomad.WithAddress(address))
+}
+
+// maxRegions limits how many regions of one side are asked about.
+const maxRegions = 1000
+
+// ask asks the agent of a client for its members, its regions and its Raft peers. Only the
+// members need a token, and nothing needs a leader.
+func (a *asker) ask(ctx context.Context, agent *nomad.Client) *side {
+	s := &side{address: agent.Address(), client: agent, peers: map[string][]string{}, peersErr: map[string]error{}}
+	a.askMembers(ctx, s)
+	if s.membersErr != nil && !errors.As(s.membersErr, new(*nomad.APIError)) {
+		s.err = s.membersErr
+		return s
+	}
+	s.err = a.get(ctx, s, "/v1/regions", nil, &s.regions)
+	if s.err == nil && (len(s.regions) == 0 || len(s.regions) > maxRegions) {
+		s.err = refuse(nomad.ErrInvalidResponse, "it lists %d regions", len(s.regions))
+	}
+	if s.err != nil {
+		return s
+	}
+	err := a.get(ctx, s, "/v1/status/peers", url.Values{"stale": {"true"}}, &s.ownPeers)
+	if len(s.regions) == 1 {
+		s.setPeers(s.regions[0], s.ownPeers, err)
+	}
+	a.findResponders(ctx, s)
+	if s.err == nil && s.members == nil && !s.isEmpty() {
+		s.err = a.askLeader(ctx, s)
+	}
+	return s
+}
+
+func (a *asker) askLeader(ctx context.Context, s *side) error {
+	return a.get(ctx, s, "/v1/status/leader", url.Values{"stale": {"true"}}, &s.leader)
+}
+
+func (a *asker) askMembers(ctx context.Context, s *side) {
+	ctx, cancel := context.WithTimeout(ctx, a.settings.Timeout)
 	defer cancel()
-	health, _ := s.client.Agent.Health(ctx)
-	return health != nil && health.Server == nil
+	s.members, s.membersErr = s.client.Agent.Members(ctx)
+}
+
+func (a *asker) get(ctx context.Context, s *side, path string, query url.Values, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, a.settings.Timeout)
+	defer cancel()
+	_, err := s.client.Do(ctx, &nomad.Request{Path: path, Query: query}, out)
+	return err
+}
+
+func (s *side) setPeers(region string, peers []string, err error) {
+	if err != nil {
+		s.peersErr[region] = err
+	} else {
+		s.peers[region] = peers
+	}
+}
+
+// askPeers asks a side for the Raft peers of some of its regions.
+func (a *asker) askPeers(ctx context.Context, s *side, regions []string) {
+	peers := make([][]string, len(regions))
+	errs := make([]error, len(regions))
+	wait.Concurrently(len(regions), survey.DefaultConcurrency, func(i int) {
+		errs[i] = a.get(ctx, s, "/v1/status/peers", url.Values{"stale": {"true"}, "region": {regions[i]}}, &peers[i])
+	})
+	for i, region := range regions {
+		s.setPeers(region, peers[i], errs[i])
+	}
+}
+
+// findResponders sets the responders of a side, and the verdict on its address.
+func (a *asker) findResponders(ctx context.Context, s *side) {
+	a.mu.Lock()
+	verdict, isProbed := a.verdicts[s.address]
+	a.mu.Unlock()
+	found := map[string]*nomad.Members{"": s.members}
+	if !isProbed {
+		if found = a.probe(ctx, s.client); len(found) > 1 {
+			// One server can seem to be two if it gets its peers or the token during the probes.
+			found = a.probe(ctx, s.client)
+		}
+		if len(found) == 0 || ctx.Err() != nil {
+			s.err = refuse(nomad.ErrUnavailable, "%s has not responded on a new connection", s.address)
+			return
+		}
+		if len(found) > 1 {
+			verdict = errSeveralServers
+		}
+		a.setVerdict(s.address, verdict)
+	} else if verdict == errSeveralServers {
+		found = a.probe(ctx, s.client)
+	}
+	for _, key := range slices.Sorted(maps.Keys(found)) {
+		if found[key] != nil {
+			s.responders = append(s.responders, found[key])
+		}
+	}
+}
+
+// probe returns an entry for each server that responds to one of several concurrent probes. Servers that
+// do not list their members have nil, and are told apart by their Raft peers.
+func (a *asker) probe(ctx context.Context, client *nomad.Client) map[string]*nomad.Members {
+	ctx, cancel := context.WithTimeout(ctx, a.settings.Timeout)
+	defer cancel()
+	var mu sync.Mutex
+	found := map[string]*nomad.Members{}
+	add := func(key string, members *nomad.Members) {
+		mu.Lock()
+		defer mu.Unlock()
+		found[key] = members
+	}
+	wait.Concurrently(reach.BalancerProbes, reach.BalancerProbes, func(int) {
+		var members nomad.Members
+		err := reach.Probe(ctx, client, "/v1/agent/members", nomad.DefaultMaxResponseSize, &members)
+		if err == nil {
+			self, _ := responder(&members)
+			add(fmt.Sprint(reach.ResponderName(&members), self.SerfAddr()), &members)
+			return
+		}
+		var peers []string
+		if errors.Is(err, reach.ErrStatus) && reach.Probe(ctx, client, "/v1/status/peers?stale=true", nomad.DefaultMaxResponseSize, &peers) == nil {
+			add(fmt.Sprint(peers), nil)
+		}
+	})
+	return found
 }

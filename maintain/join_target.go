@@ -21,20 +21,26 @@ type target struct {
 	address string
 	name    string // name is empty unless the address begins with one.
 	port    uint16 // port is 0 if the address has none.
-
-	// servers is empty if this machine cannot resolve the host.
 	servers []*targetServer
-
-	// isPartlyJoined is set if some of the servers were left out of the join.
-	isPartlyJoined bool
 }
 
 // A targetServer is a server at one of a target's IP addresses.
 type targetServer struct {
-	// ips has the IP address first. If that stands for this machine, its other addresses follow.
+	*target
+	*history
+
+	// joinAddress is the argument of the join. It is the target's address, unless that has several servers.
+	joinAddress string
+
+	// ips has the IP address first. If that stands for this machine, its other addresses follow. ips is
+	// empty if this machine cannot resolve the target's host.
 	ips []netip.Addr
 
-	// unasked says why the server is neither a member nor has listed its Raft peers, and is nil otherwise.
+	// sides has the responses at the server's HTTP addresses, and fellows has those of the other
+	// members of its pool if it is empty.
+	sides, fellows []*side
+
+	// unasked says why it is unknown whether the server has data, and is nil otherwise.
 	unasked error
 }
 
@@ -56,11 +62,17 @@ func newTarget(ctx context.Context, address string) *target {
 	// The resolver's error is dropped, because it can differ in each attempt.
 	ips, _ := reach.HostAddresses(ctx, host)
 	for _, ip := range ips {
-		server := &targetServer{ips: []netip.Addr{ip}}
+		server := &targetServer{target: t, joinAddress: address, ips: []netip.Addr{ip}}
+		if len(ips) > 1 {
+			server.joinAddress = t.gossipAddress(ip)
+		}
 		if ip == ownNameIP && host != ip.String() {
 			server.ips = append(server.ips, interfaceAddresses()...)
 		}
 		t.servers = append(t.servers, server)
+	}
+	if len(ips) == 0 {
+		t.servers = []*targetServer{{target: t, joinAddress: address}}
 	}
 	return t
 }
@@ -88,101 +100,95 @@ func (t *target) gossipAddress(ip netip.Addr) string {
 	return netip.AddrPortFrom(ip, t.port).String()
 }
 
-// isAt reports whether a member gossips at the address of one of the target's servers.
-func (t *target) isAt(server *targetServer, m nomad.Member) bool {
-	return slices.Contains(server.ips, m.Addr.Unmap()) && (t.port == 0 || t.port == m.Port)
-}
-
-// isAmong reports whether all of the target's servers are alive members.
-func (t *target) isAmong(members *nomad.Members) bool {
-	return len(t.servers) > 0 && !slices.ContainsFunc(t.servers, func(s *targetServer) bool { return !t.isMember(s, members) })
-}
-
-// isMember reports whether one of the target's servers is an alive member. members can be nil.
-func (t *target) isMember(server *targetServer, members *nomad.Members) bool {
-	return members != nil && slices.ContainsFunc(members.Members, func(m nomad.Member) bool {
-		return m.Status == nomad.StatusAlive && t.isAt(server, m)
-	})
-}
-
-// whyUnasked returns why a server of the target may be another cluster, or nil if none may.
-func (t *target) whyUnasked() error {
-	const advice = notChecked("join it unasked")
-	if len(t.servers) == 0 {
-		return fmt.Errorf("cannot ask the server whether it is another cluster, because this machine cannot resolve its name; %w", advice)
-	}
+// keepOneIPVersion drops the servers of one IP version if those of the other are enough, because a
+// server advertises only one address. It prefers a version whose servers are all members, and then one
+// with a server that has responded.
+func (t *target) keepOneIPVersion(maker *side) {
+	var ipv4, ipv6 []*targetServer
 	for _, server := range t.servers {
-		if server.unasked != nil {
-			return fmt.Errorf("cannot ask the server whether it is another cluster: %w; %w", server.unasked, advice)
+		if len(server.ips) > 0 && server.ips[0].Is6() {
+			ipv6 = append(ipv6, server)
+		} else {
+			ipv4 = append(ipv4, server)
 		}
 	}
-	return nil
+	areMembers := func(servers []*targetServer) bool {
+		return len(servers) > 0 && !slices.ContainsFunc(servers, func(s *targetServer) bool { return s.checkMember(maker) != nil })
+	}
+	hasResponded := func(s *targetServer) bool { return len(s.sides) > 0 || s.isJoined() }
+	switch {
+	case areMembers(ipv4):
+		t.servers = ipv4
+	case areMembers(ipv6):
+		t.servers = ipv6
+	case slices.ContainsFunc(ipv4, hasResponded):
+		t.servers = ipv4
+	case slices.ContainsFunc(ipv6, hasResponded):
+		t.servers = ipv6
+	}
 }
 
-// checkedAddresses returns the gossip addresses of the target's servers that are safe to join.
-func (t *target) checkedAddresses() []string {
-	var addresses []string
-	for _, server := range t.servers {
-		if server.unasked == nil {
-			addresses = append(addresses, t.gossipAddress(server.ips[0]))
+// isAt reports whether a member gossips at the server's address.
+func (s *targetServer) isAt(m nomad.Member) bool {
+	return s.hasIP(m.Addr) && (s.port == 0 || s.port == m.Port)
+}
+
+func (s *targetServer) hasIP(ip netip.Addr) bool { return slices.Contains(s.ips, ip.Unmap()) }
+
+// hasNeighbor reports whether a side knows another server on the same machine. Without its members, only
+// the ports can show that: Raft's is usually the one before the gossip port, as 4647 is before 4648.
+func (s *targetServer) hasNeighbor(lister *side) bool {
+	if lister.members != nil {
+		_, ok := lister.find(func(m nomad.Member) bool { return m.Status == nomad.StatusAlive && s.hasIP(m.Addr) && !s.isAt(m) })
+		return ok
+	}
+	isOnMachine := func(peer netip.AddrPort) bool { return s.hasIP(peer.Addr()) }
+	isServer := func(peer netip.AddrPort) bool { return isOnMachine(peer) && (s.port == 0 || peer.Port()+1 == s.port) }
+	return lister.hasPeer(isOnMachine) && !lister.hasPeer(isServer)
+}
+
+// listedBy returns the alive member that a side lists at the server's address, and reports whether
+// there is one.
+func (s *targetServer) listedBy(lister *side) (nomad.Member, bool) {
+	return lister.find(func(m nomad.Member) bool { return m.Status == nomad.StatusAlive && s.isAt(m) })
+}
+
+// self returns the server's entry in its own list of members, and reports whether that is known.
+func (s *targetServer) self() (nomad.Member, bool) {
+	for _, own := range s.sides {
+		if self, ok := own.self(); ok {
+			return self, true
 		}
 	}
-	return addresses
+	return nomad.Member{}, false
 }
 
-// checkJoined returns an error unless the target's servers are in the pool of a side. A server
-// advertises only one address, so it is enough if those of one IP version are.
-func (t *target) checkJoined(pool *side) error {
-	if len(t.servers) == 0 {
+// mayHaveData reports whether the responses of the server or its fellows show data, or do not rule it out.
+func (s *targetServer) mayHaveData() bool {
+	return slices.ContainsFunc(slices.Concat(s.sides, s.fellows), (*side).mayHaveData)
+}
+
+// checkMember returns an error unless the server is in the pool of a side. A server that advertises
+// another address looks the same as one that the pool has rejected, so both are an error.
+func (s *targetServer) checkMember(pool *side) error {
+	if len(s.ips) == 0 {
 		return errors.New("cannot tell whether the server is a member, because this machine cannot resolve its name; give its IP address")
 	}
-	var first error
-	for _, isIPv4 := range []bool{true, false} {
-		servers := slices.DeleteFunc(slices.Clone(t.servers), func(s *targetServer) bool { return s.ips[0].Is4() != isIPv4 })
-		err := t.checkServers(servers, pool)
-		if len(servers) > 0 && err == nil {
-			return nil
-		}
-		if first == nil {
-			first = err
-		}
-	}
-	return first
-}
-
-// checkServers returns an error for the first of the servers that is not in the pool of a side.
-func (t *target) checkServers(servers []*targetServer, pool *side) error {
-	for _, server := range servers {
-		err := t.checkMember(server, pool)
-		if err != nil && len(servers) > 1 {
-			return fmt.Errorf("its address %s is not that of an alive member", server.ips[0])
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkMember returns an error unless one server is in the pool of a side. A server that advertises
-// another address looks the same as one that the pool has rejected, so both are an error.
-func (t *target) checkMember(server *targetServer, pool *side) error {
 	if pool.members == nil {
-		if pool.hasPeer(func(peer netip.AddrPort) bool { return slices.Contains(server.ips, peer.Addr().Unmap()) }) {
+		if pool.hasPeer(func(peer netip.AddrPort) bool { return s.hasIP(peer.Addr()) }) {
 			return nil
 		}
 		return fmt.Errorf("the join was made, but the server is not a Raft peer yet, and the members cannot be listed: %w", pool.membersErr)
 	}
-	err := errors.New("the server responds, but no member has this address; if it advertises another one, give that; " +
-		"otherwise check whether another server, even a dead one, has the same name")
-	for member := range pool.members.All() {
-		if !t.isAt(server, member) {
-			continue
-		}
-		if member.Status == nomad.StatusAlive {
-			return nil
-		}
-		err = fmt.Errorf("this is the address of %s, whose status is %s", show.Line(member.Name), show.Line(string(member.Status)))
+	if _, ok := s.listedBy(pool); ok {
+		return nil
 	}
-	return err
+	if s.joinAddress != s.address {
+		return fmt.Errorf("its address %s is not that of an alive member", s.ips[0])
+	}
+	if member, ok := pool.find(s.isAt); ok {
+		return fmt.Errorf("this is the address of %s, whose status is %s", show.Line(member.Name), show.Line(string(member.Status)))
+	}
+	return errors.New("the server responds, but no member has this address; if it advertises another one, give that; " +
+		"otherwise check whether another server, even a dead one, has the same name")
 }

@@ -108,9 +108,9 @@ func TestCheckMemberIPv6(t *testing.T) {
 		"[2001:DB8::A]",
 		"2001:DB8::A",
 	} {
-		assert.NoError(t, newTarget(t.Context(), address).checkJoined(&side{members: members}), address)
+		assert.NoError(t, newTarget(t.Context(), address).servers[0].checkMember(&side{members: members}), address)
 	}
 	for _, address := range []string{"[2001:DB8::B]:4648", "[2001:DB8::A]:4649"} {
-		assert.ErrorContains(t, newTarget(t.Context(), address).checkJoined(&side{members: members}), "no member has this address", address)
+		assert.ErrorContains(t, newTarget(t.Context(), address).servers[0].checkMember(&side{members: members}), "no member has this address", address)
 	}
 }

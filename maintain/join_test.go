@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -18,51 +17,6 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
 )
-
-// urls finds the servers of nomadtest, which share an IP address.
-func urls(cluster *nomadtest.Cluster) survey.Option {
-	return survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
-}
-
-// within returns a context that ends after d.
-func within(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// receivers returns the names of the agents that have accepted a request for a path.
-func receivers(cluster *nomadtest.Cluster, path string) []string {
-	var names []string
-	isAccepted := func(r nomadtest.Request) bool { return r.Path == path && r.Status == http.StatusOK }
-	for _, agent := range cluster.Agents() {
-		if slices.ContainsFunc(agent.Requests(), isAccepted) {
-			names = append(names, agent.Name())
-		}
-	}
-	return names
-}
-
-// statuses returns the status of each member that an agent lists.
-func statuses(t *testing.T, agent *nomadtest.Agent) map[string]nomad.MemberStatus {
-	members, err := agent.Client().Agent.Members(t.Context())
-	require.NoError(t, err)
-	byName := map[string]nomad.MemberStatus{}
-	for member := range members.All() {
-		byName[member.Name] = member.Status
-	}
-	return byName
-}
-
-// inEachSetUp runs a test in simulated time, with and without ACLs and mutual TLS.
-func inEachSetUp(t *testing.T, test func(t *testing.T, setUp ...nomadtest.Option)) {
-	for name, setUp := range map[string][]nomadtest.Option{
-		"plain":   nil,
-		"secured": {nomadtest.ACLs(), nomadtest.MutualTLS(), nomadtest.RealDelays()},
-	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, setUp...) }) })
-	}
-}
 
 func TestJoinNewServerFromEitherSide(t *testing.T) {
 	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
@@ -116,7 +70,7 @@ func TestJoinRefusesSecondCluster(t *testing.T) {
 			alone: {old.SerfAddr()},
 			fresh: {old.SerfAddr(), alone.SerfAddr()}, // An empty server would be a bridge between the two.
 		} {
-			for _, opt := range []survey.Option{survey.WithPort(0), survey.WithUncheckedServers()} {
+			for _, opt := range []survey.Option{urls(cluster), survey.WithUncheckedServers()} {
 				err := maintain.Join(within(t, time.Minute), from.Client(), targets, urls(cluster), opt)
 				require.ErrorIs(t, err, nomad.ErrConflict, from.Name())
 				assert.ErrorContains(t, err, "are separate clusters of the region global")
@@ -157,14 +111,22 @@ func TestJoinServerThatCannotBeAsked(t *testing.T) {
 	})
 }
 
-// The Client lists the new server first, so that server joins itself.
 func TestJoinNeedsEveryListedServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
 		client := fresh.Client(nomad.WithAddresses(fresh.URL(), cluster.URL("server-1")))
-		err := maintain.Join(within(t, 10*time.Second), client, []string{fresh.SerfAddr()}, urls(cluster))
-		assert.ErrorContains(t, err, cluster.URL("server-1")+": it is not in the same gossip pool")
+		err := maintain.Join(within(t, 10*time.Second), client, []string{cluster.Agent("server-2").SerfAddr()}, urls(cluster))
+		assert.ErrorContains(t, err, fresh.URL()+": it is not in the same gossip pool")
+
+		down := cluster.Agent("server-3")
+		client = cluster.Client("server-1", nomad.WithAddresses(cluster.URL("server-1"), down.URL()))
+		hang := down.Inject(nomadtest.Stall())
+		err = maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster))
+		assert.ErrorContains(t, err, down.URL()+": cannot tell whether it is a member")
+		hang.Remove()
+		down.Stop()
+		assert.NoError(t, maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster)))
 	})
 }
 
@@ -174,7 +136,13 @@ func TestJoinThroughClientAgentFirst(t *testing.T) {
 		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
 		client := cluster.Client("client-1", nomad.WithAddresses(cluster.URL("client-1"), cluster.URL("server-1")))
 		assert.NoError(t, maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster)))
-		assert.ErrorIs(t, maintain.Join(within(t, time.Minute), cluster.Client("client-1"), []string{fresh.SerfAddr()}), nomad.ErrServerOnly)
+
+		// A client agent alone is enough if its server can be reached.
+		next := cluster.AddServer("next", nomadtest.Unjoined(), nomadtest.Expect(3))
+		err := maintain.Join(within(t, time.Minute), cluster.Client("client-1"), []string{next.SerfAddr()}, only(next))
+		assert.ErrorIs(t, err, nomad.ErrServerOnly)
+		assert.ErrorIs(t, err, survey.ErrNotChecked)
+		assert.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("client-1"), []string{next.SerfAddr()}, urls(cluster)))
 	})
 }
 
@@ -186,6 +154,7 @@ func TestInvalidArguments(t *testing.T) {
 		"no address":     maintain.Join(ctx, client, nil),
 		"empty address":  maintain.Join(ctx, client, []string{""}),
 		"no client":      maintain.Join(ctx, nil, []string{"127.0.0.1:1"}),
+		"progress":       maintain.Join(ctx, client, []string{"127.0.0.1:1"}, survey.WithProgress(func(int, int, survey.Server) {})),
 		"a zero option":  maintain.Remove(ctx, client, "server-3", survey.Option{}),
 		"no region":      maintain.Restart(ctx, client, "", restart),
 		"no function":    maintain.Restart(ctx, client, "global", nil),
@@ -225,7 +194,7 @@ func TestJoinWithOneAddressForTwoServers(t *testing.T) {
 				assert.ErrorIs(t, maintain.Join(within(t, 5*time.Second), old.Client(), targets, opt), survey.ErrNotChecked)
 			}
 		}
-		assert.Empty(t, receivers(cluster, "/v1/agent/join"))
+		assert.NotContains(t, statuses(t, old), "alone.global")
 	})
 }
 
@@ -250,11 +219,23 @@ func TestJoinWithAgentsOfSeveralNames(t *testing.T) {
 	})
 }
 
-func TestJoinOfMemberAsksForNoPeers(t *testing.T) {
+func TestJoinBesideRegionThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		require.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("server-1"), []string{cluster.Agent("server-2").SerfAddr()}))
-		assert.Empty(t, receivers(cluster, "/v1/status/peers"), "a region that hangs would delay the join")
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		for _, agent := range cluster.Agents() {
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if r.URL.Query().Get("region") == "eu" {
+					nomadtest.Stall()(w, r, next)
+					return
+				}
+				next(w, r)
+			})
+		}
+		began := time.Now()
+		client := cluster.Client("server-1", nomad.WithRegion("eu"))
+		require.NoError(t, maintain.Join(within(t, time.Minute), client, []string{cluster.Agent("server-2").SerfAddr(), fresh.SerfAddr()}, urls(cluster)))
+		assert.Zero(t, time.Since(began))
 	})
 }
 

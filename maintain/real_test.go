@@ -3,6 +3,7 @@
 package maintain_test
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"os"
@@ -29,22 +30,39 @@ const (
 	wrongGossipKey = "ZmVkY2JhOTg3NjU0MzIxMGZlZGNiYTk4NzY1NDMyMTA="
 )
 
-// A realCluster has mutual TLS, ACLs and encrypted gossip.
+// A realCluster has encrypted gossip. If it is secured, it has mutual TLS and ACLs too.
 type realCluster struct {
 	*realcluster.Cluster
-	t *testing.T
+	t         *testing.T
+	isSecured bool
 }
 
 func startReal(t *testing.T, isEmpty bool) realCluster {
-	binary := os.Getenv("NOMAD_BIN")
-	if binary == "" {
+	return startRealWith(t, realcluster.Options{IsEmpty: isEmpty}, true)
+}
+
+func startRealWith(t *testing.T, options realcluster.Options, isSecured bool) realCluster {
+	options.Binary = cmp.Or(options.Binary, os.Getenv("NOMAD_BIN"))
+	if options.Binary == "" {
 		t.Skip("it requires a binary of Nomad in NOMAD_BIN")
 	}
 	t.Parallel()
-	cluster, err := realcluster.Start(t.Context(), realcluster.Options{Binary: binary, TLS: true, ACLs: true, GossipKey: gossipKey, IsEmpty: isEmpty})
+	options.TLS = isSecured
+	options.ACLs = isSecured
+	options.GossipKey = gossipKey
+	options.Workers = true
+	cluster, err := realcluster.Start(t.Context(), options)
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
-	return realCluster{cluster, t}
+	return realCluster{cluster, t, isSecured}
+}
+
+// inEachRealSetUp runs a test on a plain and on a secured cluster.
+func inEachRealSetUp(t *testing.T, options realcluster.Options, test func(*testing.T, realCluster)) {
+	t.Parallel()
+	for name, isSecured := range map[string]bool{"plain": false, "secured": true} {
+		t.Run(name, func(t *testing.T) { test(t, startRealWith(t, options, isSecured)) })
+	}
 }
 
 func (c realCluster) client(server *realcluster.Agent, opts ...nomad.Option) *nomad.Client {
@@ -55,17 +73,70 @@ func (c realCluster) client(server *realcluster.Agent, opts ...nomad.Option) *no
 }
 
 func (c realCluster) unjoined(region string, expect int) *realcluster.Agent {
-	server, err := c.AddUnjoined(c.t.Context(), realcluster.Unjoined{Region: region, Expect: expect})
+	return c.add(realcluster.Unjoined{Region: region, Expect: expect})
+}
+
+func (c realCluster) add(settings realcluster.Unjoined) *realcluster.Agent {
+	settings.Region = cmp.Or(settings.Region, "global")
+	settings.Expect = cmp.Or(settings.Expect, 3)
+	server, err := c.AddUnjoined(c.t.Context(), settings)
 	require.NoError(c.t, err)
 	return server
 }
 
-func (c realCluster) join(from *realcluster.Agent, targets ...*realcluster.Agent) error {
-	var addresses []string
-	for _, target := range targets {
-		addresses = append(addresses, target.SerfAddr())
+func serfAddrs(servers ...*realcluster.Agent) (addresses []string) {
+	for _, server := range servers {
+		addresses = append(addresses, server.SerfAddr())
 	}
-	return maintain.Join(within(c.t, time.Minute), c.client(from), addresses, c.logging())
+	return addresses
+}
+
+func (c realCluster) join(from *realcluster.Agent, targets ...*realcluster.Agent) error {
+	return maintain.Join(within(c.t, time.Minute), c.client(from), serfAddrs(targets...), c.logging())
+}
+
+// bootstrapLeavers makes a cluster of three servers that leave when they are stopped, and have no retry_join.
+func (c realCluster) bootstrapLeavers() []*realcluster.Agent {
+	leaves := realcluster.Unjoined{Leaves: true}
+	servers := []*realcluster.Agent{c.add(leaves), c.add(leaves), c.add(leaves)}
+	require.NoError(c.t, c.join(servers[0], servers[1:]...))
+	require.NoError(c.t, c.AwaitHealthy(c.t.Context()))
+	require.NoError(c.t, c.BootstrapACLs(c.t.Context()))
+	return servers
+}
+
+// registerJob registers a job, and returns a function that checks that a server still has it.
+func (c realCluster) registerJob() (requireKept func(*realcluster.Agent)) {
+	task := map[string]any{"Name": "web", "Driver": "raw_exec", "Config": map[string]any{"command": "true"}}
+	job := map[string]any{"ID": "web", "Datacenters": []string{"dc1"}, "TaskGroups": []any{map[string]any{"Name": "web", "Tasks": []any{task}}}}
+	request := &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs", Body: map[string]any{"Job": job}}
+	_, err := c.client(c.Servers()[0], nomad.WithWaitForReady()).Do(c.t.Context(), request, nil)
+	require.NoError(c.t, err)
+	return func(server *realcluster.Agent) {
+		c.t.Helper()
+		_, err := c.client(server).Do(c.t.Context(), &nomad.Request{Path: "/v1/job/web"}, nil)
+		require.NoError(c.t, err)
+	}
+}
+
+// requireVoters waits until a region has n servers that are all healthy voters.
+func (c realCluster) requireVoters(server *realcluster.Agent, n int) {
+	c.t.Helper()
+	agents := []*nomad.Client{c.client(server)}
+	cluster, err := survey.LookUntilSafeToStop(within(c.t, 2*time.Minute), agents, survey.WithRegions("global"), survey.WithMinHealthyTime(0))
+	require.NoError(c.t, err)
+	require.Len(c.t, cluster.Regions[0].Servers, n)
+}
+
+// awaitStatus waits until a server lists another with one of the statuses.
+func (c realCluster) awaitStatus(lister, other *realcluster.Agent, statuses ...nomad.MemberStatus) {
+	client := c.client(lister)
+	require.Eventually(c.t, func() bool {
+		members, err := client.Agent.Members(c.t.Context())
+		return err == nil && slices.ContainsFunc(members.Members, func(m nomad.Member) bool {
+			return m.Name == other.Name+".global" && slices.Contains(statuses, m.Status)
+		})
+	}, 3*time.Minute, time.Second)
 }
 
 func (c realCluster) logging() survey.Option {
@@ -97,11 +168,7 @@ func (c realCluster) named(member nomad.Member) *realcluster.Agent {
 func TestOnRealServersJoinKeepsTheJobs(t *testing.T) {
 	c := startReal(t, false)
 	old := c.Servers()[0]
-	client := c.client(old, nomad.WithWaitForReady())
-	task := map[string]any{"Name": "web", "Driver": "raw_exec", "Config": map[string]any{"command": "true"}}
-	job := map[string]any{"ID": "web", "Datacenters": []string{"dc1"}, "TaskGroups": []any{map[string]any{"Name": "web", "Tasks": []any{task}}}}
-	_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/jobs", Body: map[string]any{"Job": job}}, nil)
-	require.NoError(t, err)
+	requireJob := c.registerJob()
 
 	alone := c.unjoined("global", 1)
 	second := []*realcluster.Agent{c.unjoined("global", 2), c.unjoined("global", 2)}
@@ -127,12 +194,14 @@ func TestOnRealServersJoinKeepsTheJobs(t *testing.T) {
 	require.NoError(t, added.Start())
 	require.NoError(t, c.join(old, added))
 	assert.Len(t, c.names(old), 6)
-	_, err = client.Do(t.Context(), &nomad.Request{Path: "/v1/job/web"}, nil)
-	assert.NoError(t, err)
+	requireJob(old)
 }
 
 func TestOnRealServersFirstBootstrap(t *testing.T) {
-	c := startReal(t, true)
+	inEachRealSetUp(t, realcluster.Options{IsEmpty: true}, testFirstBootstrap)
+}
+
+func testFirstBootstrap(t *testing.T, c realCluster) {
 	first, second, late := c.unjoined("global", 3), c.unjoined("global", 3), c.unjoined("global", 3)
 	late.Stop()
 	var starting sync.WaitGroup
@@ -167,13 +236,9 @@ func TestOnRealServersWrongGossipKey(t *testing.T) {
 }
 
 func TestSlowRestartWithLateStop(t *testing.T) {
-	unchecked := []survey.Option{survey.WithUncheckedServers(), survey.WithPort(realcluster.HTTPPort + 50)}
-	for name, test := range map[string]struct {
-		delay time.Duration
-		opts  []survey.Option
-	}{"at once": {}, "after 45 s": {delay: 45 * time.Second}, "unchecked": {45 * time.Second, unchecked}} {
+	t.Parallel()
+	for name, delay := range map[string]time.Duration{"at once": 0, "after 45 s": 45 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			delay := test.delay
 			c := startReal(t, false)
 			var rebooting sync.WaitGroup
 			defer rebooting.Wait()
@@ -194,7 +259,7 @@ func TestSlowRestartWithLateStop(t *testing.T) {
 				return nil
 			}
 			began := time.Now()
-			require.NoError(t, maintain.Restart(within(t, 10*time.Minute), c.client(c.Servers()[0]), "global", reboot, append(test.opts, c.logging())...))
+			require.NoError(t, maintain.Restart(within(t, 10*time.Minute), c.client(c.Servers()[0]), "global", reboot, c.logging()))
 			t.Log("the roll took", time.Since(began))
 			assert.EqualValues(t, 3, restarts.Load())
 			assert.Less(t, time.Since(began), 3*time.Minute+3*delay)
@@ -273,7 +338,3 @@ func TestSlowRemoveFromFiveServers(t *testing.T) {
 	time.Sleep(time.Minute)
 	requireGone(dead, 3)
 }
-
-type roundTripper func(*http.Request) (*http.Response, error)
-
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }

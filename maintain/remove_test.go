@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -144,6 +145,7 @@ func TestRemoveWithUncheckedServers(t *testing.T) {
 		require.Empty(t, receivers(cluster, forceLeave))
 		require.NoError(t, maintain.Remove(t.Context(), client, dead.Name, survey.WithUncheckedServers()))
 		assert.NotContains(t, statuses(t, cluster.Agent("server-1")), dead.Name)
+		assert.ErrorIs(t, maintain.Remove(t.Context(), client, dead.Name, survey.WithUncheckedServers()), nomad.ErrNotFound)
 	})
 }
 
@@ -290,5 +292,87 @@ func TestRemoveLeaderThatCannotBeReached(t *testing.T) {
 		err := maintain.Remove(within(t, 30*time.Second), cluster.Client("server-2"), "server-1", refusing)
 		assert.ErrorContains(t, err, "server-1.global is still named as the leader")
 		assert.Empty(t, receivers(cluster, forceLeave))
+	})
+}
+
+// The pool lists server-3 as left, although it still responds.
+func TestRemoveServerThatIsShuttingDown(t *testing.T) {
+	for _, stops := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			cluster.Partition("server-3")
+			client := cluster.Client("server-1")
+			began := time.Now()
+			require.ErrorContains(t, maintain.Remove(t.Context(), client, "server-3", urls(cluster)), "still responds")
+			require.Zero(t, time.Since(began), "a server that has only failed is refused at once")
+
+			require.NoError(t, client.Agent.ForceLeave(t.Context(), "server-3.global"))
+			if stops {
+				time.AfterFunc(15*time.Second, cluster.Agent("server-3").Stop)
+				assert.NoError(t, maintain.Remove(t.Context(), client, "server-3", urls(cluster)))
+				assert.GreaterOrEqual(t, time.Since(began), 15*time.Second)
+				return
+			}
+			assert.ErrorIs(t, maintain.Remove(t.Context(), client, "server-3", urls(cluster)), nomad.ErrConflict)
+			assert.Equal(t, 20*time.Second, time.Since(began))
+		})
+	}
+}
+
+// Until the election has ended, the other servers do not report their health.
+func TestRemoveLeaderThatHasJustDied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		time.AfterFunc(40*time.Second, cluster.Agent("server-3").Stop)
+		hang := cluster.Agent("server-1").Inject(nomadtest.Stall(), nomadtest.On("health"), nomadtest.For(10*time.Second))
+		cluster.Agent("server-2").Inject(nomadtest.Stall(), nomadtest.On("health"), nomadtest.For(10*time.Second))
+		client := cluster.Client("server-1", nomad.WithAddresses(cluster.URL("server-1"), cluster.URL("server-2"), cluster.URL("server-3")))
+		require.NoError(t, maintain.Remove(t.Context(), client, "server-3"))
+		assert.NotZero(t, hang.Hits())
+	})
+}
+
+// Callers take ErrNotFound to mean that nothing is left to do.
+func TestRemoveReportsOnlyGoneServerAsNotFound(t *testing.T) {
+	for want, remove := range map[string]func(*testing.T, *nomadtest.Cluster) error{
+		`unknown region "globl"`: func(t *testing.T, c *nomadtest.Cluster) error {
+			return maintain.Remove(t.Context(), c.Client("server-1"), "server-5", urls(c), survey.WithRegions("globl"))
+		},
+		"server-5.global is not in the region eu": func(t *testing.T, c *nomadtest.Cluster) error {
+			return maintain.Remove(t.Context(), c.Client("server-1"), "server-5.global", urls(c), survey.WithRegions("eu"))
+		},
+		"server-2.global may still list it": func(t *testing.T, c *nomadtest.Cluster) error {
+			c.Agent("server-2").Inject(nomadtest.Stall())
+			return maintain.Remove(t.Context(), c.Client("server-1"), "server-9", urls(c))
+		},
+		"none of them knows a leader": func(t *testing.T, c *nomadtest.Cluster) error {
+			return maintain.Remove(t.Context(), c.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3)).Client(), "server-5", urls(c))
+		},
+		"404 page not found": func(t *testing.T, c *nomadtest.Cluster) error {
+			c.Agent("server-1").Inject(nomadtest.Status(404, "404 page not found"), nomadtest.On("force-leave"))
+			err := maintain.Remove(t.Context(), c.Client("server-1"), "server-5", urls(c))
+			assert.ErrorAs(t, err, new(*nomad.APIError))
+			return err
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster, _ := withDeadServer(t)
+			err := remove(t, cluster)
+			assert.ErrorContains(t, err, want)
+			assert.NotErrorIs(t, err, nomad.ErrNotFound, want)
+		})
+	}
+}
+
+// The leader was started after server-5 had died, so it does not list that voter.
+func TestRemoveVoterThatLeaderDoesNotList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		editMembers(cluster.Agent("server-1"), func(members *nomad.Members) {
+			members.Members = slices.DeleteFunc(members.Members, func(m nomad.Member) bool { return m.Name == dead.Name })
+		})
+		err := maintain.Remove(t.Context(), cluster.Client("server-2"), dead.Name, urls(cluster))
+		assert.ErrorContains(t, err, "nomad operator raft remove-peer -peer-id="+dead.ID())
 	})
 }

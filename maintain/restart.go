@@ -2,39 +2,53 @@ package maintain
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
-// stopWait limits how long a server may go on running after its restart function has returned.
-const stopWait = 5 * time.Minute
+// SkipServer is returned by the function of [Restart] to leave a server as it is, for example because
+// it already runs the wanted version. Restart does not return it as an error.
+//
+//lint:ignore ST1012 It is named like fs.SkipDir.
+var SkipServer = errors.New("skip this server") //nolint:staticcheck // It is named like fs.SkipDir.
+
+// maxCheckAge is how old a check may be that lets the next server stop after another one was skipped.
+const maxCheckAge = 5 * time.Second
 
 // Restart restarts the servers of a region one after the other, with the leader last, so that the
 // region keeps its quorum. A healthy region of three servers takes about two and a half minutes, in
 // addition to the restarts themselves.
 //
-// restart must restart one server, for example through ssh. It is called from the caller's goroutine,
-// and only when [survey.WaitUntilSafeToStop] has found it safe to stop a server. It may return before
-// the server has stopped, as "ssh host reboot" does. Restart goes on only once it has seen that server
-// stop, and the region is safe again, also after the last server. If the server does not stop within
-// five minutes, or restart fails, the error names the server, and no other one is restarted.
+// restart must restart or replace one server, for example through ssh, or else return [SkipServer]. It is
+// called from the caller's goroutine, only when [survey.WaitUntilSafeToStop] has found it safe to stop a
+// server, and never after the context has ended. It may return before the server has stopped, as
+// "ssh host reboot" does. If it fails, or the server has not restarted after five minutes although it
+// responds, the error names the server, and no other one is restarted.
 //
-// Restart sees a server stop when two open requests to it break at once, or when gossip gives it up. If
-// [survey.WithUncheckedServers] lets it pass over a server, these requests follow the logs of the servers,
-// and the Client must list a server or a load balancer of servers.
+// Restart goes on once the server's scheduler workers have a new start time, or it is no longer a member,
+// and the region is safe again, also after the last server. A server that has left the gossip pool, as
+// with leave_on_terminate, is joined again with the checks of [Join] if it responds at its own address.
+// No client can know that a server will stop a second time, as after "apt upgrade && shutdown -r +1", and
+// a reload that changes the number of workers looks like a restart.
+//
+// Each server needs a scheduler worker. With [survey.WithUncheckedServers], one that cannot be reached at
+// its own address must respond at an address of the Client, so a single tunnel or a sticky load balancer
+// will not do. If any server's start time cannot be read, Restart fails before the first restart.
 //
 // It waits for as long as the context allows. When that ends, the error wraps the context's error and
 // the last reason for waiting. A region of one or two servers is never safe, and nor is one with a dead
 // server, so [Remove] that first.
 //
-// It accepts the options of [survey.WaitUntilSafeToStop]. It requires the ACL capabilities node:read
-// and operator:read, and agent:read to follow a log.
+// It requires the ACL capabilities node:read, operator:read and agent:read, and fails if the token
+// expires. From Nomad 2.1 on, joining a server again requires agent:write.
 func Restart(ctx context.Context, client *nomad.Client, region string, restart func(context.Context, nomad.Member) error, opts ...survey.Option) error {
 	settings, err := readSettings("Restart", client, opts)
 	switch {
@@ -42,31 +56,27 @@ func Restart(ctx context.Context, client *nomad.Client, region string, restart f
 		return err
 	case region == "" || restart == nil:
 		return refuse(nomad.ErrInvalidArgument, "maintain.Restart needs the name of a region, and a function that restarts a server")
-	case len(settings.Regions) > 0:
-		return refuse(nomad.ErrInvalidArgument, "WithRegions is not an option of maintain.Restart")
+	case len(settings.Regions) > 0 && !slices.Contains(settings.Regions, region):
+		return refuse(nomad.ErrInvalidArgument, "maintain.Restart: WithRegions leaves out the region %q", region)
 	}
-	r := &roll{client: client, restart: restart, onWait: settings.OnWait}
+	r := &roll{client: client, restart: restart, settings: settings}
 	r.opts = slices.Concat(opts, []survey.Option{survey.WithRegions(region)})
-	current, err := r.waitUntilSafe(ctx)
-	if err != nil {
+	if err := r.begin(ctx); err != nil {
 		return fmt.Errorf("no server was restarted: %w", err)
 	}
 	// A server that joins during the roll has just been started, and so is left alone.
 	pending := map[string]bool{}
-	for _, server := range current.Servers {
+	for _, server := range r.region.Servers {
 		pending[server.Member.Name] = true
 	}
 	for {
-		server, ok := nextServer(current, pending)
+		server, ok := nextServer(r.region, pending)
 		if !ok {
 			return nil
 		}
 		delete(pending, server.Member.Name)
-		if err := r.restartServer(ctx, current, server); err != nil {
+		if err := r.restartServer(ctx, server); err != nil {
 			return err
-		}
-		if current, err = r.waitUntilSafe(ctx); err != nil {
-			return fmt.Errorf("after the restart of %s: %w", show.Line(server.Member.Name), err)
 		}
 	}
 }
@@ -86,69 +96,71 @@ func nextServer(region *survey.Region, pending map[string]bool) (next survey.Reg
 	return next, ok
 }
 
-// A roll holds the arguments of Restart. Its options are limited to the region.
+// A roll holds the state of Restart. Its options are limited to the region.
 type roll struct {
-	client  *nomad.Client
-	restart func(context.Context, nomad.Member) error
-	opts    []survey.Option
-	onWait  func(reason error)
+	client   *nomad.Client
+	restart  func(context.Context, nomad.Member) error
+	opts     []survey.Option
+	settings surveyopts.Settings
+
+	// region is the result of the last check that has passed, which ended at checkedAt.
+	region    *survey.Region
+	checkedAt time.Time
 }
 
-// waitUntilSafe returns the state of the region once it is safe to stop one of its servers.
-func (r *roll) waitUntilSafe(ctx context.Context) (*survey.Region, error) {
-	cluster, err := survey.LookUntilSafeToStop(ctx, []*nomad.Client{r.client}, r.opts...)
-	if err != nil {
-		return nil, err
-	}
-	return cluster.Regions[0], nil
-}
-
-// restartServer calls the restart function, and returns once the server has been seen to stop.
-func (r *roll) restartServer(ctx context.Context, region *survey.Region, server survey.RegionServer) error {
-	name := show.Line(server.Member.Name)
-	newOpener := holdQuery
-	// If some servers cannot be reached, an address that seems to be this one's may be a load balancer.
-	isSuspect := func(s survey.RegionServer) bool {
-		return s.NotChecked != nil || s.Address == server.Address && s.Member.Name != server.Member.Name
-	}
-	if slices.ContainsFunc(region.Servers, isSuspect) {
-		newOpener = followLog
-	}
-	open, err := newOpener(r.client, server)
-	if err != nil {
+// begin waits for the first check, and makes sure that the restart of each server could be noticed.
+func (r *roll) begin(ctx context.Context) error {
+	if err := r.waitUntilSafe(ctx); err != nil {
 		return err
 	}
-	watch, err := watchForStop(ctx, open)
-	if err != nil {
-		return fmt.Errorf("%s was not restarted, because it cannot be watched: %w", name, err)
-	}
-	defer watch.close()
-	if err := r.restart(ctx, server.Member); err != nil {
-		return fmt.Errorf("restarting %s: %w", name, err)
-	}
-
-	deadline := time.Now().Add(stopWait)
-	waiting := reporter{onWait: r.onWait}
-	reason := fmt.Errorf("%s has not been seen to stop", name)
-	for !watch.hasSeenStop(ctx, 2*time.Second) && !r.isGivenUp(ctx, server.Member.Name) {
-		switch {
-		case ctx.Err() != nil:
-			return wait.Ended(ctx, reason)
-		case time.Now().After(deadline):
-			return fmt.Errorf("%w within %v of its restart, so no other server was restarted; check the command", reason, stopWait)
+	errs := make([]error, len(r.region.Servers))
+	wait.Concurrently(len(errs), survey.DefaultConcurrency, func(i int) { _, errs[i] = r.startTime(ctx, r.region.Servers[i], thorough) })
+	for _, err := range errs {
+		if err != nil {
+			return err
 		}
-		waiting.report(reason)
 	}
 	return nil
 }
 
-// isGivenUp reports whether a server does not respond, and gossip no longer lists it as alive. That is
-// the only sign of a machine that was switched off without closing its connections.
-func (r *roll) isGivenUp(ctx context.Context, name string) bool {
-	cluster, err := glance(ctx, []*nomad.Client{r.client}, r.opts)
+// waitUntilSafe waits until it is safe to stop one of the region's servers.
+func (r *roll) waitUntilSafe(ctx context.Context) error {
+	cluster, err := survey.LookUntilSafeToStop(ctx, []*nomad.Client{r.client}, r.opts...)
 	if err != nil {
-		return false
+		return err
 	}
-	region, server, err := findServer(cluster, name)
-	return err == nil && region.HasLeader == survey.Yes && server.Member.Status != nomad.StatusAlive && server.Responds != survey.Yes
+	r.region = cluster.Regions[0]
+	r.checkedAt = time.Now()
+	return nil
+}
+
+// restartServer calls the restart function, and returns once it is safe to stop the next server.
+func (r *roll) restartServer(ctx context.Context, server survey.RegionServer) error {
+	name := show.Line(server.Member.Name)
+	// The time is read again, because the server may have restarted by itself since the roll began.
+	before, err := r.startTime(ctx, server, thorough)
+	if ctx.Err() != nil {
+		return wait.Ended(ctx, fmt.Errorf("%s was not restarted", name))
+	}
+	if err != nil {
+		return fmt.Errorf("%s was not restarted: %w", name, err)
+	}
+	switch err := r.restart(ctx, server.Member); {
+	case errors.Is(err, SkipServer) && time.Since(r.checkedAt) <= maxCheckAge:
+		return nil
+	case errors.Is(err, SkipServer):
+		if err := r.waitUntilSafe(ctx); err != nil {
+			return fmt.Errorf("after %s was skipped: %w", name, err)
+		}
+		return nil
+	case err != nil:
+		return fmt.Errorf("restarting %s: %w", name, err)
+	}
+	if err = r.waitForRestart(ctx, server, before); err == nil {
+		err = r.waitUntilSafe(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("after the restart of %s: %w", name, err)
+	}
+	return nil
 }

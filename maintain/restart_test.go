@@ -1,10 +1,15 @@
 package maintain_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,13 +62,14 @@ func TestRestart(t *testing.T) {
 			inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
 				cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))...)
 				require.True(t, cluster.Agent("server-2").TakeLead())
-				opt := urls(cluster)
+				client, opt := cluster.Client("server-1"), urls(cluster)
 				if test.isUnchecked {
+					client = balance(cluster.AddServer("balancer", nomadtest.Unjoined()), cluster.Agents()[:3]...)
 					opt = survey.WithUncheckedServers()
 				}
 				r := &rebooter{t: t, cluster: cluster, delay: test.delay, downtime: test.downtime}
 				began := time.Now()
-				require.NoError(t, maintain.Restart(within(t, time.Hour), cluster.Client("server-1"), "global", r.restart, opt))
+				require.NoError(t, maintain.Restart(within(t, time.Hour), client, "global", r.restart, opt))
 				assert.Equal(t, []string{"server-1.global", "server-3.global", "server-2.global"}, r.names)
 				assert.GreaterOrEqual(t, time.Since(r.backAt), 30*time.Second, "the last server must be healthy too")
 				assert.Less(t, time.Since(began), 3*time.Minute+3*(test.delay+test.downtime))
@@ -80,18 +86,18 @@ func TestRestartEndsAtFirstServer(t *testing.T) {
 	}{
 		"the command restarts nothing": {
 			func(*nomadtest.Agent) error { return nil },
-			"^server-2.global has not been seen to stop within 5m0s of its restart",
+			"^after the restart of server-2.global: server-2.global has not restarted within 5m0s",
 		},
 		"the server only hangs for a while": {
 			func(a *nomadtest.Agent) error { a.Inject(nomadtest.Stall(), nomadtest.For(time.Minute)); return nil },
-			"^server-2.global has not been seen to stop",
+			"has not restarted within",
 		},
-		"a connection breaks": {
+		"all connections break": {
 			func(a *nomadtest.Agent) error {
-				a.Inject(nomadtest.ResetAfter(0), nomadtest.On("/v1/nodes"), nomadtest.Times(1))
+				a.Inject(nomadtest.Reset(), nomadtest.For(3*time.Second))
 				return nil
 			},
-			"^server-2.global has not been seen to stop",
+			"has not restarted within",
 		},
 		"the command fails": {
 			func(*nomadtest.Agent) error { return errCommand },
@@ -161,19 +167,259 @@ func TestRestartSkipsRemovedServer(t *testing.T) {
 	})
 }
 
-// The Client lists a client agent first, and then a server behind a proxy that ends each request after 30 s.
-func TestRestartThroughProxyThatEndsTheLog(t *testing.T) {
+// quick leaves out the time for which the servers must stay healthy.
+var quick = survey.WithMinHealthyTime(0)
+
+// restartAtOnce returns a function that restarts a server without downtime, and counts its calls.
+func restartAtOnce(cluster *nomadtest.Cluster, calls *int) func(context.Context, nomad.Member) error {
+	return func(_ context.Context, server nomad.Member) error {
+		*calls++
+		cluster.Agent(server.Name).Stop()
+		cluster.Agent(server.Name).Start()
+		return nil
+	}
+}
+
+// The Client lists a client agent first, and then a load balancer.
+func TestRestartThroughListedAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
-		limit := cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-			ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second)
-			defer cancel()
-			next(w, r.WithContext(ctx))
-		}, nomadtest.On("monitor"))
-		client := cluster.Client("client-1", nomad.WithAddresses(cluster.URL("client-1"), cluster.URL("server-1")))
-		r := &rebooter{t: t, cluster: cluster, delay: 90 * time.Second, downtime: 2 * time.Minute}
-		require.NoError(t, maintain.Restart(within(t, time.Hour), client, "global", r.restart, survey.WithUncheckedServers()))
-		assert.Greater(t, limit.Hits(), 6, "the proxy has ended some logs")
-		assert.Len(t, r.names, 3)
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(2))
+		balance(cluster.Agent("client-2"), cluster.Agents()[:3]...)
+		client := cluster.Client("client-1", nomad.WithAddresses(cluster.URL("client-1"), cluster.URL("client-2")))
+		calls := 0
+		require.NoError(t, maintain.Restart(within(t, time.Hour), client, "global", restartAtOnce(cluster, &calls),
+			survey.WithUncheckedServers(), survey.WithRegions("global", "eu"), quick))
+		assert.Equal(t, 3, calls)
 	})
+}
+
+// Only the leader, which comes last, has the obstacle.
+func TestRestartRefusesWithoutStartTime(t *testing.T) {
+	for want, fault := range map[string]nomadtest.Fault{
+		"agent:read":                  refusal,
+		"has no scheduler workers":    nomadtest.Status(200, `{"server_id":"server-1.global","schedulers":[]}`),
+		"only other servers respond ": nomadtest.Status(200, `{"server_id":"server-2.global","schedulers":[{"started":"2020-01-01T00:00:00Z"}]}`),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			cluster.Agent("server-1").Inject(fault, nomadtest.On("schedulers"))
+			calls := 0
+			err := maintain.Restart(within(t, time.Hour), cluster.Client("server-2"), "global", restartAtOnce(cluster, &calls), urls(cluster), quick)
+			assert.ErrorContains(t, err, "no server was restarted: ")
+			assert.ErrorContains(t, err, want)
+			assert.Zero(t, calls)
+		})
+	}
+}
+
+// Something happens to the second server during the restart of the first.
+func TestRestartReadsStartTimeAgain(t *testing.T) {
+	for want, change := range map[string]func(*nomadtest.Agent){
+		"server-3.global has not restarted within":                      func(a *nomadtest.Agent) { a.Stop(); a.Start() },
+		"server-3.global was not restarted: cannot read the start time": func(a *nomadtest.Agent) { a.Inject(refusal, nomadtest.On("schedulers")) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, nomadtest.Servers(3))
+			calls := 0
+			err := maintain.Restart(within(t, time.Hour), cluster.Client("server-1"), "global", func(ctx context.Context, m nomad.Member) error {
+				if calls > 0 {
+					return nil
+				}
+				change(cluster.Agent("server-3"))
+				return restartAtOnce(cluster, &calls)(ctx, m)
+			}, urls(cluster), quick)
+			assert.ErrorContains(t, err, want)
+		})
+	}
+}
+
+func TestRestartMakesNoCallAfterItsContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		reads := 0
+		client := cluster.Client("server-1", nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripper(func(r *http.Request) (*http.Response, error) {
+				response, err := next.RoundTrip(r)
+				if err == nil && r.URL.String() == cluster.URL("server-2")+"/v1/agent/schedulers" {
+					body, _ := io.ReadAll(response.Body)
+					response.Body.Close()
+					response.Body = io.NopCloser(bytes.NewReader(body))
+					if reads++; reads == 2 { // This is the last request before the call.
+						cancel()
+					}
+				}
+				return response, err
+			})
+		}))
+		calls := 0
+		err := maintain.Restart(ctx, client, "global", restartAtOnce(cluster, &calls), urls(cluster), quick)
+		assert.ErrorIs(t, err, context.Canceled)
+		assert.ErrorContains(t, err, "server-2.global was not restarted")
+		assert.Zero(t, calls)
+	})
+}
+
+func TestRestartSkipsServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		calls, began := 0, time.Now()
+		require.NoError(t, maintain.Restart(within(t, time.Hour), cluster.Client("server-1"), "global", func(ctx context.Context, m nomad.Member) error {
+			if m.Name != "server-3.global" {
+				return fmt.Errorf("it is up to date: %w", maintain.SkipServer)
+			}
+			return restartAtOnce(cluster, &calls)(ctx, m)
+		}, urls(cluster)))
+		assert.Equal(t, 1, calls)
+		assert.Less(t, time.Since(began), 80*time.Second, "a skip costs no check")
+
+		// The function takes a minute to find that it has nothing to do, and another server dies meanwhile.
+		calls = 0
+		err := maintain.Restart(within(t, 5*time.Minute), cluster.Client("server-1"), "global", func(context.Context, nomad.Member) error {
+			calls++
+			cluster.Agent("server-3").Stop()
+			time.Sleep(time.Minute)
+			return maintain.SkipServer
+		}, urls(cluster))
+		assert.ErrorContains(t, err, "after server-2.global was skipped: timed out")
+		assert.Equal(t, 1, calls)
+	})
+}
+
+func TestRestartWithFunctionThatReplaces(t *testing.T) {
+	for name, newName := range map[string]string{"new names": "new-", "the same names": ""} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ClientAgents(1))
+				client, calls := cluster.Client("client-1"), 0
+				opts := []survey.Option{urls(cluster), quick, survey.WithRegions("global"), survey.WithOnWait(func(error) {})}
+				err := maintain.Restart(within(t, time.Hour), client, "global", func(ctx context.Context, m nomad.Member) error {
+					calls++
+					old := cluster.Agent(m.Name)
+					old.Stop()
+					require.NoError(t, maintain.Remove(ctx, client, m.Name, opts...))
+					added := cluster.AddServer(newName+old.Name(), nomadtest.Unjoined(), nomadtest.Expect(3))
+					return maintain.Join(ctx, client, []string{added.SerfAddr()}, opts...)
+				}, opts...)
+				require.NoError(t, err)
+				assert.Equal(t, 3, calls)
+			})
+		})
+	}
+}
+
+// The other servers have lost their leader, and do not list the one that is rebooting.
+func TestRestartTrustsNoListWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		var reasons []string
+		onWait := survey.WithOnWait(func(reason error) { reasons = append(reasons, reason.Error()) })
+		err := maintain.Restart(within(t, time.Minute), cluster.Client("server-1"), "global", func(_ context.Context, m nomad.Member) error {
+			cluster.Agent(m.Name).Inject(nomadtest.Reset())
+			for _, agent := range cluster.Agents() {
+				agent.Inject(nomadtest.Status(200, `""`), nomadtest.On("/v1/status/leader"), nomadtest.For(20*time.Second))
+				hide := editMembers(agent, func(members *nomad.Members) {
+					members.Members = slices.DeleteFunc(members.Members, func(other nomad.Member) bool { return other.Name == m.Name })
+				})
+				time.AfterFunc(15*time.Second, hide.Remove)
+			}
+			return nil
+		}, urls(cluster), quick, onWait)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		assert.ErrorContains(t, err, "cannot read the start time of server-2.global")
+	})
+}
+
+func TestRestartEndsWhenTokenExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+		token := cluster.AddToken("node:read", "operator:read", "agent:read")
+		calls := 0
+		err := maintain.Restart(within(t, time.Hour), cluster.Client("server-1", nomad.WithToken(token)), "global", func(ctx context.Context, m nomad.Member) error {
+			if calls == 1 {
+				cluster.ExpireToken(token)
+			}
+			// A server that has just started refuses a valid token too.
+			cluster.Agent(m.Name).Inject(refusal, nomadtest.On("schedulers", "members"), nomadtest.For(20*time.Second))
+			return restartAtOnce(cluster, &calls)(ctx, m)
+		}, urls(cluster), quick)
+		assert.ErrorIs(t, err, nomad.ErrPermissionDenied)
+		assert.NotErrorIs(t, err, context.DeadlineExceeded)
+		assert.Equal(t, 2, calls)
+	})
+}
+
+// newLeavers returns a cluster of three servers that do not rejoin after Leave, and a client agent.
+func newLeavers(t *testing.T) *nomadtest.Cluster {
+	cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Unjoined(), nomadtest.Expect(3)), nomadtest.ClientAgents(1))
+	_, err := cluster.Client("server-1").Agent.Join(t.Context(), cluster.Agent("server-2").SerfAddr(), cluster.Agent("server-3").SerfAddr())
+	require.NoError(t, err)
+	return cluster
+}
+
+func TestRestartJoinsServerThatLeft(t *testing.T) {
+	for _, refuses := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := newLeavers(t)
+			var reasons []string
+			onWait := survey.WithOnWait(func(reason error) { reasons = append(reasons, reason.Error()) })
+			require.NoError(t, maintain.Restart(within(t, time.Hour), cluster.Client("server-1"), "global", func(_ context.Context, m nomad.Member) error {
+				agent := cluster.Agent(m.Name)
+				agent.Leave()
+				time.AfterFunc(20*time.Second, agent.Start)
+				if refuses {
+					refuseWhileEmpty(agent)
+				}
+				return nil
+			}, urls(cluster), quick, onWait))
+			for _, agent := range cluster.Agents()[:3] {
+				assert.Contains(t, reasons, agent.MemberName()+" had left the gossip pool, and was joined again")
+			}
+			assert.NotContains(t, strings.Join(reasons, "\n"), "cannot be joined again", "a server that is down is not joined")
+		})
+	}
+}
+
+// A server that has left comes back with an empty disk, as a cluster of its own.
+func TestRestartJoinsNoOtherCluster(t *testing.T) {
+	for _, way := range []string{"direct", "load balancer", "no answer about its peers"} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := newLeavers(t)
+			client, opts := cluster.Client("server-1"), []survey.Option{quick, survey.WithUncheckedServers(), urls(cluster)}
+			if way == "load balancer" {
+				client, opts = balance(cluster.Agent("client-1"), cluster.Agents()[:3]...), opts[:2]
+			}
+			var returned *nomadtest.Agent
+			err := maintain.Restart(within(t, time.Minute), client, "global", func(_ context.Context, m nomad.Member) error {
+				returned = cluster.Agent(m.Name)
+				returned.Leave()
+				returned.Start()
+				returned.Inject(nomadtest.Status(200, `["192.0.2.9:4647"]`), nomadtest.On("/v1/status/peers"))
+				if way == "no answer about its peers" {
+					returned.Inject(nomadtest.Status(404, "not here"), nomadtest.On("/v1/regions"))
+				}
+				return nil
+			}, opts...)
+			require.Error(t, err, way)
+			assert.Equal(t, way == "direct", errors.Is(err, nomad.ErrConflict) && !errors.Is(err, context.DeadlineExceeded), "%s: %v", way, err)
+			assert.Len(t, statuses(t, returned), 1, way)
+		})
+	}
+}
+
+func TestSafeToStopAdvisesJoin(t *testing.T) {
+	for _, refuses := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := newLeavers(t)
+			agent := cluster.Agent("server-3")
+			agent.Leave()
+			agent.Start()
+			if refuses {
+				refuseWhileEmpty(agent)
+			}
+			err := survey.WaitUntilSafeToStop(within(t, time.Minute), cluster.Client("server-1"), "global", urls(cluster))
+			assert.ErrorContains(t, err, "has left the gossip pool: join it with nomadops join server-3.global/"+agent.SerfAddr())
+		})
+	}
 }

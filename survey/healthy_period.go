@@ -114,7 +114,7 @@ func (s *settings) startHeartbeat(ctx context.Context, cluster *Cluster) *heartb
 	h.ctx, h.cancel = context.WithCancelCause(ctx)
 	h.running.Go(func() {
 		for h.ctx.Err() == nil {
-			concurrently(len(servers), s.Concurrency, func(i int) {
+			wait.Concurrently(len(servers), s.Concurrency, func(i int) {
 				if err := s.confirmLeader(h.ctx, servers[i]); err != nil {
 					h.cancel(err)
 				}

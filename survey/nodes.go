@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // maxLookups limits how many requests Nodes sends to the servers at the same time.
@@ -122,7 +122,7 @@ func regionOf(ctx context.Context, client *nomad.Client) (string, error) {
 func lookUpAddresses(ctx context.Context, client *nomad.Client, nodes []Node) {
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
-	concurrently(len(nodes), maxLookups, func(i int) {
+	wait.Concurrently(len(nodes), maxLookups, func(i int) {
 		err := context.Cause(ctx)
 		if err == nil {
 			nodes[i].Address, err = reach.NodeAddress(ctx, client, nodes[i].ID)
@@ -168,7 +168,7 @@ func (s *settings) probeNodes(ctx context.Context, client *nomad.Client, region 
 		}
 	}
 	queue := append(ready, others...)
-	concurrently(len(queue), s.Concurrency, func(i int) {
+	wait.Concurrently(len(queue), s.Concurrency, func(i int) {
 		node := queue[i]
 		health, err := healthAt(ctx, anonymous, node.Address)
 		node.Health = health
@@ -231,23 +231,4 @@ func healthAt(ctx context.Context, anonymous *nomad.Client, address string) (*no
 		return nil, err
 	}
 	return health, nil
-}
-
-// concurrently calls do for each index from 0 to n-1, with at most limit calls running at a time. It
-// starts the calls in order, and returns when all of them are done.
-func concurrently(n, limit int, do func(i int)) {
-	next := make(chan int)
-	var workers sync.WaitGroup
-	for range min(limit, n) {
-		workers.Go(func() {
-			for i := range next {
-				do(i)
-			}
-		})
-	}
-	for i := range n {
-		next <- i
-	}
-	close(next)
-	workers.Wait()
 }

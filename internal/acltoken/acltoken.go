@@ -23,9 +23,16 @@ const WarmUp = 10 * time.Second
 func IsUnknown(ctx context.Context, client *nomad.Client) bool {
 	_, err := client.Do(ctx, &nomad.Request{Path: "/v1/acl/token/self"}, nil)
 	if response, ok := errors.AsType[*nomad.APIError](err); ok && response.StatusCode != http.StatusForbidden && IsRefused(err) {
-		_, err = client.Do(ctx, &nomad.Request{Path: "/v1/nodes", Query: url.Values{"per_page": {"1"}}}, nil)
+		err = AskLeader(ctx, client)
 	}
 	return IsRefused(err)
+}
+
+// AskLeader sends a request that needs node:read, as the list of members does, but that the leader
+// answers. If it succeeds, a server that refuses the token has merely not replayed its Raft log yet.
+func AskLeader(ctx context.Context, client *nomad.Client) error {
+	_, err := client.Do(ctx, &nomad.Request{Path: "/v1/nodes", Query: url.Values{"per_page": {"1"}}}, nil)
+	return err
 }
 
 // IsRefused reports whether an agent has refused the token. A proxy that refuses its own password does not count.

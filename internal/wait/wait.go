@@ -1,10 +1,11 @@
-// Package wait has what the loops that wait for a cluster have in common.
+// Package wait has the ways of waiting that several packages share.
 package wait
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 )
 
@@ -32,4 +33,23 @@ func (e endedError) Error() string {
 		return "timed out"
 	}
 	return "canceled"
+}
+
+// Concurrently calls do for each index from 0 to n-1, with at most limit calls running at a time. It
+// starts the calls in order, and returns when all of them are done.
+func Concurrently(n, limit int, do func(i int)) {
+	next := make(chan int)
+	var workers sync.WaitGroup
+	for range min(limit, n) {
+		workers.Go(func() {
+			for i := range next {
+				do(i)
+			}
+		})
+	}
+	for i := range n {
+		next <- i
+	}
+	close(next)
+	workers.Wait()
 }

@@ -28,8 +28,9 @@ type Agent struct {
 	Name string // such as server-1, without the region
 	IP   string
 
-	role    nomad.Role
-	cluster *Cluster
+	role     nomad.Role
+	cluster  *Cluster
+	fileName string // unlike Name, it is unique
 
 	unjoined *Unjoined // nil for an agent that joins the others
 
@@ -70,11 +71,23 @@ func (a *Agent) SetGossipKey(key string) error {
 	return os.WriteFile(filepath.Join(a.DataDir(), "server", "serf.keyring"), fmt.Appendf(nil, "[%q]", key), 0o600)
 }
 
+// setID gives a server that has not been started yet an ID, unless that is empty.
+func (a *Agent) setID(id string) error {
+	if id == "" {
+		return nil
+	}
+	folder := filepath.Join(a.DataDir(), "server")
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(folder, "node-id"), []byte(id), 0o600)
+}
+
 // DataDir returns the agent's data directory.
 func (a *Agent) DataDir() string { return a.file(".data") }
 
 func (a *Agent) file(extension string) string {
-	return filepath.Join(a.cluster.folder, a.Name+extension)
+	return filepath.Join(a.cluster.folder, a.fileName+extension)
 }
 
 // configure writes the configuration of the agent with number n.
@@ -108,6 +121,13 @@ func (a *Agent) configure(n int) error {
 		if a.unjoined != nil {
 			server["bootstrap_expect"] = a.unjoined.Expect
 			delete(server, "server_join")
+			config["leave_on_interrupt"] = a.unjoined.Leaves
+			if err := a.setID(a.unjoined.ID); err != nil {
+				return err
+			}
+		}
+		if c.options.Workers {
+			server["num_schedulers"] = 1
 		}
 		if c.options.GossipKey != "" {
 			server["encrypt"] = c.options.GossipKey

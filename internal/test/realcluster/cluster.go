@@ -3,6 +3,7 @@
 package realcluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,6 +34,9 @@ type Options struct {
 
 	// IsEmpty makes Start start no server, and create no ACL token.
 	IsEmpty bool
+
+	// Workers gives each server a scheduler worker, as Tasks does too.
+	Workers bool
 
 	// Tasks makes the servers schedule jobs, and lets client agents run them with the driver
 	// raw_exec. Tasks outlive their agent, so the caller must remove its jobs before Close.
@@ -86,6 +90,11 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err := c.AwaitHealthy(ctx); err != nil {
 		return err
 	}
+	return c.BootstrapACLs(ctx)
+}
+
+// BootstrapACLs creates Token if the cluster has ACLs. Start calls it unless the cluster is empty.
+func (c *Cluster) BootstrapACLs(ctx context.Context) error {
 	if !c.options.ACLs {
 		return nil
 	}
@@ -116,6 +125,11 @@ func (c *Cluster) AddServer() (*Agent, error) { return c.add(nomad.RoleServer, n
 type Unjoined struct {
 	Region string // global or eu
 	Expect int    // its bootstrap_expect
+
+	Name   string // by default, a new name
+	IP     string // by default, a new address
+	ID     string // by default, a new server ID
+	Leaves bool   // whether Stop makes it leave the gossip pool
 }
 
 // AddUnjoined starts a server that is not a member of the cluster, and waits until it responds.
@@ -138,6 +152,11 @@ func (c *Cluster) add(role nomad.Role, unjoined *Unjoined) (*Agent, error) {
 	defer c.mu.Unlock()
 	n := len(c.agents) + 1
 	a := &Agent{Name: fmt.Sprint(role, "-", n), IP: c.IP(n), role: role, cluster: c, unjoined: unjoined}
+	a.fileName = a.Name
+	if unjoined != nil {
+		a.Name = cmp.Or(unjoined.Name, a.Name)
+		a.IP = cmp.Or(unjoined.IP, a.IP)
+	}
 	if err := a.configure(n); err != nil {
 		return nil, err
 	}

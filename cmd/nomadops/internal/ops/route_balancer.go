@@ -2,14 +2,11 @@ package ops
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
-	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -19,9 +16,8 @@ import (
 // read only after checkOnlyServers.
 
 const (
-	// balancerProbes is how many requests checkNotBalanced sends. A load balancer that picks one of
-	// three servers at random passes the check once in 6,561 times.
-	balancerProbes = 8
+	// balancerProbes is how many requests checkNotBalanced sends.
+	balancerProbes = reach.BalancerProbes
 
 	// balancerRounds is how many times checkOnlyServers sends those requests to a load balancer. If that
 	// picks one of three servers and a client agent at random, a single round misses the client agent
@@ -123,26 +119,10 @@ func probeAgents(ctx context.Context, client *nomad.Client) []*nomad.Self {
 	return slices.DeleteFunc(responses, func(self *nomad.Self) bool { return self == nil })
 }
 
-// probeSelf is like Agent.Self, but returns nil if it fails. It closes its connection, because a load
-// balancer can choose an agent once for each connection.
+// probeSelf is like Agent.Self, but closes its connection, and returns nil if it fails.
 func probeSelf(ctx context.Context, client *nomad.Client) *nomad.Self {
-	address := client.Address()
-	if strings.HasPrefix(address, "unix:") {
-		// The socket's path must not become a part of the request's path.
-		address = "http://localhost"
-	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address+"/v1/agent/self", nil)
-	if err != nil {
-		return nil
-	}
-	request.Close = true
-	response, err := client.HTTPClient().Do(request)
-	if err != nil {
-		return nil
-	}
-	defer response.Body.Close()
 	var self nomad.Self
-	if response.StatusCode != http.StatusOK || json.NewDecoder(io.LimitReader(response.Body, maxSelfSize)).Decode(&self) != nil {
+	if reach.Probe(ctx, client, "/v1/agent/self", maxSelfSize, &self) != nil {
 		return nil
 	}
 	return &self

@@ -1,0 +1,406 @@
+package maintain_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/maintain"
+	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
+)
+
+// A lab is a cluster of three servers and a client agent, in simulated time.
+type lab struct {
+	*nomadtest.Cluster
+	t   *testing.T
+	old *nomadtest.Agent
+}
+
+func inLab(t *testing.T, name string, test func(lab), opts ...nomadtest.Option) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := nomadtest.New(t, append([]nomadtest.Option{nomadtest.Servers(3), nomadtest.ClientAgents(1)}, opts...)...)
+			test(lab{cluster, t, cluster.Agent("server-1")})
+		})
+	})
+}
+
+func (l lab) empty(name string, opts ...nomadtest.AgentOption) *nomadtest.Agent {
+	return l.AddServer(name, append(opts, nomadtest.Unjoined(), nomadtest.Expect(3))...)
+}
+
+// stranger returns a server that is a cluster of its own.
+func (l lab) stranger() *nomadtest.Agent {
+	return l.AddServer("stranger", nomadtest.Unjoined(), nomadtest.Expect(1))
+}
+
+// urls is like the function of that name, but also accepts the members that a test has made up.
+func (l lab) urls() survey.Option { return only(l.Agents()...) }
+
+func (l lab) join(client *nomad.Client, opt survey.Option, targets ...*nomadtest.Agent) error {
+	var addresses []string
+	for _, target := range targets {
+		addresses = append(addresses, target.SerfAddr())
+	}
+	return maintain.Join(within(l.t, 45*time.Second), client, addresses, opt)
+}
+
+// has reports whether a server is in the pool of the first three.
+func (l lab) has(agent *nomadtest.Agent) bool {
+	return statuses(l.t, l.Agent("server-3"))[agent.MemberName()] == nomad.StatusAlive
+}
+
+// requireRefused checks that no agent has been asked to join, and that err has a kind and a text.
+func (l lab) requireRefused(err, kind error, text string) {
+	l.t.Helper()
+	require.ErrorIs(l.t, err, kind)
+	require.ErrorContains(l.t, err, text)
+	require.Empty(l.t, receivers(l.Cluster, "/v1/agent/join"))
+}
+
+// listAt makes a server list a member at the gossip address of an agent, until one with that name joins.
+func listAt(lister, at *nomadtest.Agent, name string, status nomad.MemberStatus) *nomadtest.Injection {
+	address := netip.MustParseAddrPort(at.SerfAddr())
+	_, region, _ := strings.Cut(name, ".")
+	return editMembers(lister, func(members *nomad.Members) {
+		if !slices.ContainsFunc(members.Members, func(m nomad.Member) bool { return m.Name == name }) {
+			member := nomad.Member{Name: name, Addr: address.Addr(), Port: address.Port(), Status: status, Tags: map[string]string{"region": region}}
+			members.Members = append(members.Members, member)
+		}
+	})
+}
+
+// showPeers makes a server report Raft peers and a leader, which can be empty, until it has joined.
+func (l lab) showPeers(agent *nomadtest.Agent, leader string, peers ...string) {
+	agent.Inject(nomadtest.Status(200, `["`+strings.Join(peers, `","`)+`"]`), nomadtest.On("/v1/status/peers"))
+	agent.Inject(nomadtest.Status(200, fmt.Sprintf("%q", leader)), nomadtest.On("/v1/status/leader"))
+}
+
+const separate = "are separate clusters"
+
+func TestJoinAtLoadBalancer(t *testing.T) {
+	inLab(t, "a stranger is behind it", func(l lab) {
+		stranger := l.stranger()
+		client := balance(l.Agent("client-1"), l.old, stranger, l.Agent("server-2"))
+		l.requireRefused(l.join(client, l.urls(), stranger), nomad.ErrConflict, separate)
+		l.requireRefused(l.join(client, l.urls(), l.Agent("server-3")), nomad.ErrConflict, separate)
+	})
+	inLab(t, "its servers cannot be reached", func(l lab) {
+		fresh := l.empty("fresh")
+		client := balance(l.Agent("client-1"), l.Agents()[:3]...)
+		l.requireRefused(l.join(client, only(fresh), fresh), survey.ErrNotChecked, "several servers respond there")
+		assert.NoError(l.t, l.join(client, survey.WithUncheckedServers(), fresh))
+	})
+	inLab(t, "there is no token", func(l lab) {
+		fresh := l.empty("fresh")
+		balance(l.Agent("client-1"), l.old, l.stranger())
+		l.requireRefused(l.join(l.Client("client-1", nomad.WithToken("")), only(fresh), fresh), survey.ErrNotChecked, "several servers")
+	}, nomadtest.ACLs())
+	inLab(t, "an empty server is behind it", func(l lab) {
+		a, b := l.empty("a"), l.empty("b")
+		require.NoError(l.t, l.join(balance(l.Agent("client-1"), a, l.old), l.urls(), b))
+		assert.True(l.t, l.has(b))
+		assert.Equal(l.t, []string{"server-1"}, receivers(l.Cluster, "/v1/agent/join"))
+	})
+	inLab(t, "it has one server, as a published port has", func(l lab) {
+		fresh := l.empty("fresh")
+		l.old.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if "http://"+r.Host == l.old.URL() {
+				nomadtest.Stall()(w, r, next)
+				return
+			}
+			next(w, r)
+		})
+		began := time.Now()
+		require.NoError(l.t, l.join(balance(l.Agent("client-1"), l.old), l.urls(), fresh))
+		assert.Less(l.t, time.Since(began), 5*time.Second)
+	})
+	inLab(t, "it is at the target's address", func(l lab) {
+		stranger := l.stranger()
+		balance(l.Agent("client-1"), stranger, stranger, stranger, l.old)
+		atBalancer := survey.WithAddress(func(m nomad.Member) string { return map[string]string{stranger.SerfAddr(): l.URL("client-1")}[m.Name] })
+		l.requireRefused(l.join(l.old.Client(), atBalancer, stranger), survey.ErrNotChecked, "several servers respond there")
+	})
+	inLab(t, "another server responds at the own address", func(l lab) {
+		fresh, stranger := l.empty("fresh"), l.stranger()
+		atStranger := survey.WithAddress(func(m nomad.Member) string {
+			if m.Name == fresh.SerfAddr() {
+				return fresh.URL()
+			}
+			return stranger.URL()
+		})
+		require.NoError(l.t, l.join(balance(l.Agent("client-1"), l.old), atStranger, fresh))
+		assert.True(l.t, l.has(fresh))
+	})
+}
+
+func TestJoinFindsSecondCluster(t *testing.T) {
+	inLab(t, "a client agent is listed first", func(l lab) {
+		client := l.Client("client-1", nomad.WithAddresses(l.URL("client-1"), l.stranger().URL()))
+		l.requireRefused(l.join(client, l.urls(), l.old), nomad.ErrConflict, separate)
+	})
+	inLab(t, "the target has joined a region without a quorum", func(l lab) {
+		bridge, stranger := l.AddServer("bridge", nomadtest.Expect(3)), l.stranger()
+		bridge.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"))
+		l.requireRefused(l.join(stranger.Client(), l.urls(), bridge), nomad.ErrConflict, separate)
+		l.requireRefused(l.join(stranger.Client(), only(bridge), bridge), survey.ErrNotChecked, "its fellow member server-1.global cannot be asked")
+		l.requireRefused(l.join(bridge.Client(), only(stranger), stranger), survey.ErrNotChecked, "its fellow member server-1.global cannot be asked")
+		l.Agent("server-2").Stop()
+		l.requireRefused(l.join(bridge.Client(), only(), stranger), survey.ErrNotChecked, "cannot ask the server")
+	})
+	inLab(t, "it has the address of a member that is listed as alive", func(l lab) {
+		stranger := l.stranger()
+		listAt(l.old, stranger, "stranger.global", nomad.StatusAlive)
+		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
+	})
+	inLab(t, "it starts there after the member was seen to be dead", func(l lab) {
+		stranger := l.stranger()
+		stranger.Stop()
+		time.AfterFunc(5*time.Second, stranger.Start)
+		listAt(l.old, stranger, "stranger.global", nomad.StatusAlive)
+		assert.ErrorIs(l.t, l.join(l.old.Client(), only(), stranger), survey.ErrNotChecked)
+		assert.False(l.t, l.has(stranger))
+	})
+	inLab(t, "it has the Raft address of a dead peer", func(l lab) {
+		stranger := l.stranger()
+		l.showPeers(l.old, l.old.RPCAddr(), l.old.RPCAddr(), stranger.RPCAddr())
+		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
+	})
+	inLab(t, "it is in a third region of both pools", func(l lab) {
+		l.AddServer("here", nomadtest.Region("eu"), nomadtest.Expect(1))
+		far := nomadtest.New(l.t, nomadtest.Servers(1, nomadtest.Names("us"), nomadtest.Region("us")),
+			nomadtest.Servers(1, nomadtest.Names("there"), nomadtest.Region("eu"))).Agent("us")
+		l.requireRefused(l.join(l.old.Client(), only(far), far), nomad.ErrConflict, "separate clusters of the region eu")
+	})
+	inLab(t, "neither of two targets can be asked", func(l lab) {
+		stranger, fresh := l.stranger(), l.empty("fresh")
+		// A real server gets its peers a moment after the join.
+		fresh.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"), nomadtest.For(5*time.Second))
+		assert.ErrorIs(l.t, l.join(fresh.Client(), only(), l.old, stranger), survey.ErrNotChecked)
+		assert.True(l.t, l.has(fresh))
+		assert.False(l.t, l.has(stranger))
+	})
+}
+
+// With ACLs, a server on the same machine responds at the guessed address, and does not say who it is.
+func TestJoinWithNamelessAgentAtTargetsAddress(t *testing.T) {
+	portOf := func(agent *nomadtest.Agent) survey.Option {
+		return survey.WithPort(netip.MustParseAddrPort(strings.TrimPrefix(agent.URL(), "http://")).Port())
+	}
+	inLab(t, "a member", func(l lab) {
+		stranger := l.stranger()
+		l.Agent("server-2").Inject(refusal, nomadtest.On("members"))
+		for _, token := range []string{nomadtest.ManagementToken, ""} {
+			err := l.join(l.old.Client(nomad.WithToken(token)), portOf(l.Agent("server-2")), stranger)
+			l.requireRefused(err, survey.ErrNotChecked, "another agent responds there")
+		}
+	}, nomadtest.ACLs())
+	inLab(t, "a client agent", func(l lab) {
+		atNode := survey.WithAddress(func(nomad.Member) string { return l.URL("client-1") })
+		l.requireRefused(l.join(l.old.Client(nomad.WithToken("")), atNode, l.stranger()), survey.ErrNotChecked, "another agent responds there")
+	}, nomadtest.ACLs())
+	inLab(t, "another target", func(l lab) {
+		fresh := l.empty("fresh")
+		l.requireRefused(l.join(l.old.Client(), portOf(fresh), l.stranger(), fresh), survey.ErrNotChecked, "another agent responds there")
+	}, nomadtest.ACLs())
+}
+
+// Three empty servers that meet each other first would start a second cluster.
+func TestJoinTakesDataFirst(t *testing.T) {
+	for name, change := range map[string]func(old *nomadtest.Agent){
+		"healthy":         func(*nomadtest.Agent) {},
+		"cannot be asked": func(old *nomadtest.Agent) { old.Inject(nomadtest.Reset()) },
+		"down":            func(old *nomadtest.Agent) { old.Stop(); time.AfterFunc(30*time.Second, old.Start) },
+	} {
+		inLab(t, name, func(l lab) {
+			a, b, c := l.empty("a"), l.empty("b"), l.empty("c")
+			change(l.old)
+			a.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				assert.True(l.t, r.URL.Query().Get("address") == l.old.SerfAddr() || len(peersOf(a)) > 0, "an empty server was joined first")
+				next(w, r)
+			}, nomadtest.On("join"))
+			require.NoError(l.t, l.join(a.Client(), l.urls(), b, c, l.old))
+			assert.True(l.t, l.has(c))
+		})
+	}
+	inLab(t, "its gossip port is closed", func(l lab) {
+		a, b, c := l.empty("a"), l.empty("b"), l.empty("c")
+		l.Partition("a", "b", "c")
+		assert.ErrorContains(l.t, l.join(a.Client(), l.urls(), b, c, l.old), "it is empty, and so is joined only after "+l.old.SerfAddr())
+		assert.Empty(l.t, peersOf(a))
+	})
+	inLab(t, "it is listed, and down", func(l lab) {
+		a, b, c := l.empty("a"), l.empty("b"), l.empty("c")
+		l.old.Stop()
+		err := l.join(a.Client(nomad.WithAddresses(l.old.URL(), a.URL())), l.urls(), b, c)
+		l.requireRefused(err, context.DeadlineExceeded, "is joined only after "+l.old.URL())
+	})
+	inLab(t, "a server that is down does not hold up a cluster with data", func(l lab) {
+		a, late := l.empty("a"), l.empty("late")
+		late.Stop()
+		assert.ErrorIs(l.t, l.join(l.old.Client(), l.urls(), late, a), survey.ErrNotChecked)
+		assert.True(l.t, l.has(a))
+	})
+}
+
+func TestJoinFirstBootstrapWithClosedPorts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Unjoined(), nomadtest.Expect(3)))
+		began := time.Now()
+		addresses := []string{cluster.Agent("server-2").SerfAddr(), cluster.Agent("server-3").SerfAddr()}
+		require.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("server-1"), addresses, only()))
+		assert.Equal(t, 10*time.Second, time.Since(began))
+		assert.NotNil(t, cluster.Leader())
+	})
+}
+
+func TestJoinAtMembersAddress(t *testing.T) {
+	const advice = "stop it, remove dead.global, start it, and join it"
+	for _, status := range []nomad.MemberStatus{nomad.StatusFailed, nomad.StatusLeft, nomad.StatusAlive} {
+		inLab(t, "a new name where the member is "+string(status), func(l lab) {
+			fresh := l.empty("fresh")
+			listAt(l.old, fresh, "dead.global", status)
+			atFresh := survey.WithAddress(func(m nomad.Member) string { return l.URL(m.SerfAddr().String()) })
+			l.requireRefused(l.join(l.old.Client(), atFresh, fresh), nomad.ErrConflict, advice)
+			l.requireRefused(l.join(fresh.Client(), atFresh, l.old), nomad.ErrConflict, advice)
+		})
+	}
+	inLab(t, "only the Raft address is the same", func(l lab) {
+		fresh := l.empty("fresh")
+		l.Agent("server-2").Stop()
+		fresh.SetTag("port", fmt.Sprint(netip.MustParseAddrPort(l.Agent("server-2").RPCAddr()).Port()))
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, "remove server-2.global")
+	})
+	inLab(t, "the same name", func(l lab) {
+		fresh := l.empty("fresh")
+		listAt(l.old, fresh, "fresh.global", nomad.StatusFailed)
+		assert.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+	})
+	inLab(t, "an empty server with ACLs", func(l lab) {
+		fresh := l.empty("fresh")
+		refuseWhileEmpty(fresh)
+		listAt(l.old, fresh, "fresh.global", nomad.StatusFailed)
+		named := "fresh.global/" + fresh.SerfAddr()
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, "give its address as "+named)
+		listsBoth := l.old.Client(nomad.WithAddresses(l.old.URL(), fresh.URL()))
+		l.requireRefused(l.join(listsBoth, only(), fresh), nomad.ErrConflict, "give its address as "+named)
+		err := maintain.Join(within(l.t, time.Minute), l.old.Client(), []string{"other.global/" + fresh.SerfAddr()}, only())
+		l.requireRefused(err, nomad.ErrConflict, "other.global has the address of the member fresh.global")
+		assert.NoError(l.t, maintain.Join(within(l.t, time.Minute), l.old.Client(), []string{named}, l.urls()))
+	}, nomadtest.ACLs())
+	inLab(t, "an empty server with ACLs where the member is alive", func(l lab) {
+		fresh := l.empty("fresh")
+		refuseWhileEmpty(fresh)
+		listAt(l.old, fresh, "fresh.global", nomad.StatusAlive)
+		err := l.join(l.old.Client(nomad.WithAddresses(l.old.URL(), fresh.URL())), l.urls(), fresh)
+		l.requireRefused(err, context.DeadlineExceeded, "refuses to tell its name")
+	}, nomadtest.ACLs())
+	inLab(t, "Raft has fed the server", func(l lab) {
+		fresh := l.empty("fresh")
+		listAt(l.old, fresh, "dead.global", nomad.StatusFailed)
+		l.showPeers(fresh, l.old.RPCAddr(), peersOf(l.old)...)
+		catchingUp := fresh.Inject(refusal, nomadtest.On("members"), nomadtest.For(15*time.Second))
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, advice)
+		assert.NotZero(l.t, catchingUp.Hits())
+	}, nomadtest.ACLs())
+	inLab(t, "a member was restarted with its data", func(l lab) {
+		fresh := l.empty("fresh")
+		listAt(l.old, fresh, "fresh.global", nomad.StatusLeft)
+		l.showPeers(fresh, "", peersOf(l.old)...)
+		fresh.Inject(refusal, nomadtest.On("members"))
+		assert.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+	}, nomadtest.ACLs())
+	inLab(t, "the Client's server does not know the token yet", func(l lab) {
+		fresh := l.empty("fresh")
+		listAt(l.old, fresh, "dead.global", nomad.StatusFailed)
+		l.old.Inject(refusal, nomadtest.On("members"), nomadtest.For(10*time.Second))
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, "remove dead.global")
+	}, nomadtest.ACLs())
+	inLab(t, "only another region still lists the name", func(l lab) {
+		eu := l.AddServer("eu", nomadtest.Region("eu"), nomadtest.Expect(1))
+		fresh := l.empty("fresh", nomadtest.Region("eu"))
+		listAt(l.old, fresh, "dead.eu", nomad.StatusLeft)
+		stillListed := listAt(eu, fresh, "dead.eu", nomad.StatusLeft)
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, "remove dead.eu")
+		stillListed.Remove()
+		assert.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+	})
+}
+
+func TestJoinWithMembersID(t *testing.T) {
+	const running = "has the ID of the running server"
+	clone := func(l lab) *nomadtest.Agent {
+		agent := l.empty("clone")
+		agent.SetTag("id", l.Agent("server-2").ServerID())
+		return agent
+	}
+	inLab(t, "before the join", func(l lab) {
+		clone := clone(l)
+		l.requireRefused(l.join(l.old.Client(), l.urls(), clone), nomad.ErrConflict, running)
+		l.requireRefused(l.join(clone.Client(), l.urls(), l.old), nomad.ErrConflict, running)
+		l.Agent("server-2").Stop()
+		l.requireRefused(l.join(l.old.Client(), l.urls(), clone), nomad.ErrConflict, "has the ID of the member server-2.global (failed)")
+	})
+	inLab(t, "a fellow of the target", func(l lab) {
+		fresh := l.empty("fresh")
+		_, err := fresh.Client().Agent.Join(l.t.Context(), clone(l).SerfAddr())
+		require.NoError(l.t, err)
+		assert.ErrorIs(l.t, l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict)
+		assert.False(l.t, l.has(fresh))
+	})
+	inLab(t, "with ACLs, right after it", func(l lab) {
+		clone, began := clone(l), time.Now()
+		assert.ErrorContains(l.t, l.join(l.old.Client(), l.urls(), clone), running)
+		assert.Zero(l.t, time.Since(began))
+	}, nomadtest.ACLs())
+}
+
+func TestJoinLetsNewServerJoinItself(t *testing.T) {
+	inLab(t, "it has the name of a server that was removed", func(l lab) {
+		fresh := l.empty("fresh")
+		joins := fresh.Inject(nomadtest.Delay(time.Millisecond), nomadtest.On("join"))
+		editMembers(l.old, func(members *nomad.Members) {
+			for i, m := range members.Members {
+				if m.Name == "fresh.global" && joins.Hits() == 0 {
+					members.Members[i].Status = nomad.StatusLeaving
+				}
+			}
+		})
+		require.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+		assert.Equal(l.t, 1, joins.Hits())
+	})
+	inLab(t, "it is listed, and refuses the token", func(l lab) {
+		fresh := l.empty("fresh")
+		refuseWhileEmpty(fresh)
+		require.NoError(l.t, l.join(fresh.Client(nomad.WithAddresses(fresh.URL(), l.old.URL())), survey.WithPort(0), fresh))
+		assert.True(l.t, l.has(fresh))
+	}, nomadtest.ACLs())
+	inLab(t, "its own join is refused, as from Nomad 2.1 on", func(l lab) {
+		fresh := l.empty("fresh")
+		refuseWhileEmpty(fresh)
+		refused := fresh.Inject(refusal, nomadtest.On("join"))
+		require.NoError(l.t, l.join(fresh.Client(nomad.WithAddresses(fresh.URL(), l.old.URL())), l.urls(), fresh))
+		assert.Equal(l.t, 1, refused.Hits())
+	}, nomadtest.ACLs())
+}
+
+// Gossip lists the server as alive, although it was restarted and knows no other one.
+func TestJoinBelievesNoListAlone(t *testing.T) {
+	inLab(t, "restarted", func(l lab) {
+		fresh := l.empty("fresh")
+		listAt(l.old, fresh, "fresh.global", nomad.StatusAlive)
+		require.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+		assert.True(l.t, l.has(fresh))
+	})
+}
