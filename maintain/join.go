@@ -88,6 +88,9 @@ type joiner struct {
 	agents    []*nomad.Client // agents has a copy of the Client for each of its addresses.
 	addresses []string
 
+	// first is the maker of the first round in which it listed its members.
+	first *side
+
 	// histories has an entry for the address of each step that was considered.
 	histories map[string]*history
 }
@@ -136,8 +139,10 @@ func (j *joiner) historyOf(address string) *history {
 // been tried once. It returns what is still missing. The error is not nil if waiting would not help.
 func (j *joiner) attempt(ctx context.Context) (problems, error) {
 	tried := map[*history]bool{}
+	var r *round
 	for {
-		r, err := j.askAll(ctx)
+		var err error
+		r, err = j.askAll(ctx, r)
 		if joined := j.joinedAddresses(); err != nil && joined != nil {
 			err = fmt.Errorf("the join with %s was made, but cannot be confirmed: %w", strings.Join(joined, ", "), err)
 		}

@@ -64,8 +64,14 @@ func (a *asker) askListed(ctx context.Context, agent *nomad.Client) *side {
 			s = a.ask(ctx, renamed)
 		}
 	}
-	if u, err := url.Parse(s.address); s.members == nil && err == nil && u.Hostname() != "" {
-		s.ips, _ = reach.HostAddresses(ctx, u.Hostname()) // Without them, the agent is matched to no member.
+	if s.members == nil && s.host() != "" {
+		s.ips, _ = reach.HostAddresses(ctx, s.host()) // Without them, the agent is matched to no member.
+	}
+	if s.members == nil && s.isEmpty() && a.whyNotOneServer(s.address) == nil {
+		// Empty servers that refuse the token all look the same, so the next round has to probe again.
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.verdicts, s.address)
 	}
 	return s
 }

@@ -39,7 +39,7 @@ func (r *round) findMissing() problems {
 		found = append(found, problemAt(t.address, cmp.Or(why, server.checkMember(r.maker))))
 	}
 	if len(r.listed) == 1 {
-		return found // The maker was found at that address.
+		return found // The maker was found there, and a load balancer can also have servers that are no targets.
 	}
 	for _, listed := range r.listed {
 		if err := r.checkInPool(listed); err != nil {

@@ -3,6 +3,7 @@ package maintain
 import (
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
@@ -25,17 +26,24 @@ func (r *round) findConflict() error {
 			return err
 		}
 	}
-	if self, ok := r.maker.self(); ok {
-		return r.checkIdentity(self)
+	if r.maker.members == nil {
+		return nil
+	}
+	// Other servers may have come with the targets, or have made a join themselves.
+	for m := range r.maker.members.All() {
+		isNew := m.Status == nomad.StatusAlive && !r.first.listsAsAlive(m)
+		if isNew || m.Name == reach.ResponderName(r.maker.members) {
+			if err := r.checkIdentity(m); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
 
 // checkOneCluster returns an ErrConflict if two sides are separate clusters with the same region name.
 func checkOneCluster(a, b *side) error {
-	// A cluster of one server shares its peer with another cluster if it has taken a dead peer's address.
-	// Only a common leader shows that a single server is getting its first followers instead.
-	if mayBeSplit(a, b) && (a.leader == "" || a.leader != b.leader) {
+	if hasTakenPeersAddress(a, b) || hasTakenPeersAddress(b, a) {
 		return separateClusters(a, b, "that use the same Raft address", a.ownPeers, b.ownPeers)
 	}
 	for _, region := range slices.Sorted(maps.Keys(a.peers)) {
@@ -44,6 +52,24 @@ func checkOneCluster(a, b *side) error {
 		}
 	}
 	return nil
+}
+
+// hasTakenPeersAddress reports whether one is a cluster of its own at the Raft address of a dead peer of
+// other. Both then have that peer. So does a server that has left a region which has shrunk to one server,
+// but it knows no leader and does not list that server.
+func hasTakenPeersAddress(one, other *side) bool {
+	if !mayBeSplit(one, other) || len(one.ownPeers) > 1 {
+		return false
+	}
+	peer := one.ownPeers[0]
+	host, _, _ := net.SplitHostPort(peer)
+	self, isKnown := one.self()
+	isThatPeer := one.leader == peer || reach.RaftAddress(self) == peer || !isKnown && one.host() == host
+	if other.leader != "" {
+		return isThatPeer && other.leader != peer
+	}
+	_, listsAnother := other.find(func(m nomad.Member) bool { return reach.RaftAddress(m) == peer && m.ID() != self.ID() })
+	return isThatPeer && listsAnother
 }
 
 func separateClusters(a, b *side, kind string, peersOfA, peersOfB []string) error {
@@ -65,7 +91,7 @@ func (r *round) findDoubt(server *targetServer) error {
 			for _, pair := range [][2]*side{{own, other}, {other, own}} {
 				a, b := pair[0], pair[1]
 				for _, region := range slices.Sorted(maps.Keys(a.peersErr)) {
-					if len(b.peers[region]) > 0 || b.peersErr[region] != nil {
+					if b.mayHaveDataIn(region) {
 						return fmt.Errorf("%s has not listed the Raft peers of the region %s: %w", a.address, show.Message(region, 100), a.peersErr[region])
 					}
 				}
@@ -75,22 +101,28 @@ func (r *round) findDoubt(server *targetServer) error {
 	return nil
 }
 
-// findInPools returns the first member of any side that satisfies match, and reports whether there is
-// one. If a region's own servers have listed their members, they decide who belongs to that region.
+// findInPools returns the first member of any side that satisfies match, and reports whether there is one.
 func (r *round) findInPools(match func(nomad.Member) bool) (nomad.Member, bool) {
 	for _, s := range r.sides {
-		m, ok := s.find(func(m nomad.Member) bool {
-			knowsBetter := func(other *side) bool {
-				self, ok := other.self()
-				return ok && self.Region() == m.Region() && s.listsAsAlive(self)
-			}
-			return match(m) && (m.Region() == s.members.ServerRegion || !slices.ContainsFunc(r.sides, knowsBetter))
-		})
-		if ok {
+		if m, ok := s.find(func(m nomad.Member) bool { return match(m) && !r.mayBeOutdated(s, m) }); ok {
 			return m, true
 		}
 	}
 	return nomad.Member{}, false
+}
+
+// mayBeOutdated reports whether to ignore a side's entry for a member of another region, where the name may
+// have been removed. That region's own list decides if there is one. Otherwise the entry counts only while
+// it can still prevent a join.
+func (r *round) mayBeOutdated(s *side, m nomad.Member) bool {
+	if m.Region() == s.members.ServerRegion || !isDead(m) {
+		return false
+	}
+	_, isReplaced := s.members.Replacement(m)
+	return isReplaced || slices.ContainsFunc(r.sides, func(other *side) bool {
+		self, ok := other.self()
+		return ok && self.Region() == m.Region() && s.listsAsAlive(self)
+	})
 }
 
 // checkTarget returns an ErrConflict if a server, or a fellow that would come with it, takes the place of

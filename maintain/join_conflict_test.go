@@ -109,7 +109,9 @@ func TestJoinAtLoadBalancer(t *testing.T) {
 	}, nomadtest.ACLs())
 	inLab(t, "an empty server is behind it", func(l lab) {
 		a, b := l.empty("a"), l.empty("b")
-		require.NoError(l.t, l.join(balance(l.Agent("client-1"), a, l.old), l.urls(), b))
+		began := time.Now()
+		require.NoError(l.t, l.join(balance(l.Agent("client-1"), a, a, a, a, a, l.old), l.urls(), b))
+		assert.Zero(l.t, time.Since(began))
 		assert.True(l.t, l.has(b))
 		assert.Equal(l.t, []string{"server-1"}, receivers(l.Cluster, "/v1/agent/join"))
 	})
@@ -171,11 +173,6 @@ func TestJoinFindsSecondCluster(t *testing.T) {
 		listAt(l.old, stranger, "stranger.global", nomad.StatusAlive)
 		assert.ErrorIs(l.t, l.join(l.old.Client(), only(), stranger), survey.ErrNotChecked)
 		assert.False(l.t, l.has(stranger))
-	})
-	inLab(t, "it has the Raft address of a dead peer", func(l lab) {
-		stranger := l.stranger()
-		l.showPeers(l.old, l.old.RPCAddr(), l.old.RPCAddr(), stranger.RPCAddr())
-		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
 	})
 	inLab(t, "it is in a third region of both pools", func(l lab) {
 		l.AddServer("here", nomadtest.Region("eu"), nomadtest.Expect(1))
@@ -403,4 +400,134 @@ func TestJoinBelievesNoListAlone(t *testing.T) {
 		require.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
 		assert.True(l.t, l.has(fresh))
 	})
+}
+
+// Servers that have left one after the other keep the peers of that moment, and know no leader.
+func TestJoinServersThatLeftShrunkRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(1))
+		l := lab{cluster, t, cluster.Agent("server-1")}
+		first, last := l.empty("first"), l.empty("last")
+		l.showPeers(first, "", l.old.RPCAddr(), last.RPCAddr())
+		l.showPeers(last, "", l.old.RPCAddr())
+		assert.NoError(t, l.join(l.old.Client(), l.urls(), first, last))
+	})
+}
+
+func TestJoinAtDeadPeersAddress(t *testing.T) {
+	takeAddress := func(l lab, leader string) *nomadtest.Agent {
+		stranger := l.stranger()
+		port := fmt.Sprint(netip.MustParseAddrPort(stranger.RPCAddr()).Port())
+		editMembers(l.old, func(members *nomad.Members) { members.Members[1].Tags["port"] = port })
+		l.showPeers(l.old, leader, l.old.RPCAddr(), stranger.RPCAddr())
+		stranger.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			assert.Empty(l.t, r.Header.Get("X-Nomad-Token"))
+			next(w, r)
+		})
+		return stranger
+	}
+	inLab(t, "with a leader", func(l lab) {
+		stranger := takeAddress(l, l.old.RPCAddr())
+		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
+	}, nomadtest.ACLs())
+	inLab(t, "without a quorum", func(l lab) {
+		stranger := takeAddress(l, "")
+		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
+	}, nomadtest.ACLs())
+}
+
+// The servers behind the load balancer look the same until one of them has joined.
+func TestJoinAtLoadBalancerOfEmptyServers(t *testing.T) {
+	inLab(t, "with ACLs", func(l lab) {
+		a, b, c := l.empty("a"), l.empty("b"), l.empty("c")
+		refuseWhileEmpty(a)
+		refuseWhileEmpty(b)
+		err := l.join(balance(l.Agent("client-1"), a, b, b), only(l.old, c), l.old, c)
+		assert.ErrorIs(l.t, err, survey.ErrNotChecked)
+		assert.Len(l.t, statuses(l.t, c), 1)
+	}, nomadtest.ACLs())
+}
+
+// The Client lists a server that is no target, and that turns out to be a clone once it has joined itself.
+func TestJoinChecksEveryNewMember(t *testing.T) {
+	inLab(t, "with ACLs", func(l lab) {
+		clone := l.empty("clone")
+		clone.SetTag("id", l.Agent("server-2").ServerID())
+		refuseWhileEmpty(clone)
+		err := l.join(l.old.Client(nomad.WithAddresses(l.old.URL(), clone.URL())), l.urls(), l.empty("fresh"))
+		assert.ErrorIs(l.t, err, nomad.ErrConflict)
+	}, nomadtest.ACLs())
+}
+
+func TestJoinLeavesListedServerAtDeadMembersMachine(t *testing.T) {
+	inLab(t, "with ACLs", func(l lab) {
+		renamed, fresh := l.empty("renamed"), l.empty("fresh")
+		refuseWhileEmpty(renamed)
+		l.Agent("server-2").Leave()
+		editMembers(l.old, func(members *nomad.Members) {
+			for i, m := range members.Members {
+				if m.Name != "server-2.global" {
+					members.Members[i].Addr = netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}) // All others have machines of their own.
+				}
+			}
+		})
+		require.Error(l.t, l.join(l.old.Client(nomad.WithAddresses(l.old.URL(), renamed.URL())), l.urls(), fresh))
+		assert.NotContains(l.t, receivers(l.Cluster, "/v1/agent/join"), "renamed")
+	}, nomadtest.ACLs())
+}
+
+func TestJoinAgainAtOtherRegion(t *testing.T) {
+	inLab(t, "it still lists a name that was removed, and cannot ask that region", func(l lab) {
+		eu := l.AddServer("eu", nomadtest.Region("eu"), nomadtest.Expect(1))
+		editMembers(eu, func(members *nomad.Members) {
+			gone := members.Members[1]
+			gone.Name = "gone.global"
+			gone.Status = nomad.StatusLeft
+			members.Members = append(members.Members, gone)
+		})
+		assert.NoError(l.t, l.join(eu.Client(), only(), l.old))
+	})
+	inLab(t, "the token is not valid in the target's region", func(l lab) {
+		eu := l.AddServer("eu", nomadtest.Region("eu"), nomadtest.Expect(1))
+		eu.Inject(refusal, nomadtest.On("members"))
+		assert.NoError(l.t, l.join(l.old.Client(), l.urls(), eu))
+		assert.NoError(l.t, l.join(l.old.Client(nomad.WithAddresses(l.old.URL(), eu.URL())), l.urls(), l.Agent("server-2")))
+	}, nomadtest.ACLs())
+}
+
+func TestJoinAgainBehindFirewall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5))
+		l := lab{cluster, t, cluster.Agent("server-1")}
+		for _, agent := range cluster.Agents()[1:] {
+			agent.Inject(nomadtest.Stall())
+		}
+		began := time.Now()
+		require.NoError(t, l.join(l.old.Client(), l.urls(), cluster.Agents()[1:]...))
+		assert.Equal(t, survey.DefaultTimeout, time.Since(began), "each server is waited for only once")
+	})
+}
+
+func TestJoinServerThatRespondsOddly(t *testing.T) {
+	for want, fault := range map[string]nomadtest.Fault{
+		"the response is not from a Nomad agent (status 404)": nomadtest.Status(404, "<html>"),
+		"it lists 0 regions": func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.URL.Path == "/v1/regions" {
+				next = func(w http.ResponseWriter, r *http.Request) { nomadtest.Status(200, "[]")(w, r, nil) }
+			}
+			next(w, r)
+		},
+		"has not responded on a new connection": func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.Close {
+				next = func(w http.ResponseWriter, r *http.Request) { nomadtest.Status(500, "broken")(w, r, nil) }
+			}
+			next(w, r)
+		},
+	} {
+		inLab(t, want, func(l lab) {
+			fresh := l.empty("fresh")
+			fresh.Inject(fault)
+			l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), survey.ErrNotChecked, want)
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 )
 
@@ -60,9 +61,8 @@ func (r *round) safeSteps() []step {
 		steps = append(steps, s)
 	}
 	// On a machine with several servers, nothing tells which target is a listed server without a name.
-	isAtMembersAddress := slices.ContainsFunc(r.servers, func(s *targetServer) bool { return r.whyNameless(s) != nil })
 	for _, listed := range r.nameless() {
-		if isSelfKnown && !isAtMembersAddress && r.whyNotEmpty(listed) == nil {
+		if isSelfKnown && !r.mayBeAtMembersAddress(listed) && r.whyNotEmpty(listed) == nil {
 			steps = append(steps, step{
 				maker: listed, address: self.SerfAddr().String(), isReversed: true,
 				label: listed.address, history: r.historyOf(listed.address), rank: rankNameless,
@@ -78,6 +78,16 @@ func (r *round) nameless() []*side {
 	return slices.DeleteFunc(slices.Clone(r.listed), func(s *side) bool {
 		return s == r.maker || s.err != nil || s.mayHaveData() || !s.isTokenRefused() || r.whyNotOneServer(s.address) != nil
 	})
+}
+
+// mayBeAtMembersAddress reports whether a nameless server of the Client may have taken a member's address.
+// Its IP address shows that, unless the maker or several members have it.
+func (r *round) mayBeAtMembersAddress(listed *side) bool {
+	onMachine := slices.DeleteFunc(slices.Clone(r.maker.members.Members), func(m nomad.Member) bool {
+		return !slices.Contains(listed.ips, m.Addr.Unmap())
+	})
+	return len(onMachine) == 1 && onMachine[0].Name != reach.ResponderName(r.maker.members) ||
+		slices.ContainsFunc(r.servers, func(s *targetServer) bool { return r.whyNameless(s) != nil })
 }
 
 func (r *round) rankOf(server *targetServer) rank {
@@ -137,16 +147,20 @@ func (r *round) mayHaveData() bool {
 // maker's pool has no peers there, and a server outside the pool may have.
 func (r *round) whyNotEmpty(empty *side) error {
 	const text = "it is empty, and so is joined only after %s, which may have data"
-	if len(r.maker.peers[empty.regions[0]]) > 0 {
+	region := empty.regions[0]
+	if len(r.maker.peers[region]) > 0 {
 		return nil
 	}
 	for _, server := range r.servers {
-		if !r.isDone(server) && (server.mayHaveData() || server.unasked != nil && !server.isJoined()) {
+		// A join with data of this region has worked only once the server is seen to be a member.
+		comesFirst := slices.ContainsFunc(server.sides, func(s *side) bool { return s.mayHaveDataIn(region) }) ||
+			!server.isJoined() && (server.mayHaveData() || server.unasked != nil)
+		if comesFirst && !r.isDone(server) {
 			return fmt.Errorf(text, show.Line(server.joinAddress))
 		}
 	}
 	for _, listed := range r.listed {
-		if (listed.err != nil || listed.mayHaveData()) && r.checkInPool(listed) != nil {
+		if (listed.err != nil || listed.mayHaveDataIn(region)) && r.checkInPool(listed) != nil {
 			return fmt.Errorf(text, listed.address)
 		}
 	}

@@ -5,10 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
+	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
@@ -42,18 +41,25 @@ type round struct {
 }
 
 // askAll asks the Client's servers, the targets, and the fellow members of those that are empty.
-func (j *joiner) askAll(ctx context.Context) (*round, error) {
+// previous is the last round of the same attempt, or nil. An address that has hung then is not asked again.
+func (j *joiner) askAll(ctx context.Context, previous *round) (*round, error) {
 	r := &round{joiner: j, listed: make([]*side, len(j.agents)), asked: map[string]func() *side{}}
-	wait.Concurrently(len(j.agents), survey.DefaultConcurrency, func(i int) { r.listed[i] = j.askListed(ctx, j.agents[i]) })
-	for _, s := range r.listed {
-		r.asked[s.address] = func() *side { return s }
-		r.add(s)
+	if previous != nil {
+		r.asked = previous.asked
+		maps.DeleteFunc(r.asked, func(_ string, ask func() *side) bool { return !errors.Is(ask().err, context.DeadlineExceeded) })
 	}
+	wait.Concurrently(len(j.agents), survey.DefaultConcurrency, func(i int) {
+		r.listed[i] = r.askOnce(j.agents[i].Address(), func() *side { return j.askListed(ctx, j.agents[i]) })
+	})
+	r.add(r.listed...)
 	if len(r.sides) == 0 {
 		return nil, r.listed[0].err
 	}
 	if err := r.chooseMaker(ctx); err != nil {
 		return nil, err
+	}
+	if j.first == nil || j.first.members == nil {
+		j.first = r.maker
 	}
 	if r.maker.members == nil && !r.maker.isTokenRefused() && j.joinedAddresses() != nil {
 		return nil, r.maker.membersErr
@@ -77,59 +83,6 @@ func (r *round) add(sides ...*side) {
 	}
 }
 
-// chooseMaker sets the maker to the first of the Client's servers that has peers, or else to the first
-// one. It must be the same server that is asked and that makes the join, so each server behind an address
-// of the Client is tried at its own address before that one.
-func (r *round) chooseMaker(ctx context.Context) error {
-	var candidates []*side
-	var why error
-	for _, listed := range slices.Clone(r.sides) {
-		own, err := r.findServersBehind(ctx, listed)
-		r.add(own...)
-		candidates = append(candidates, own...)
-		why = cmp.Or(why, err)
-	}
-	if len(candidates) == 0 {
-		return problems{why}
-	}
-	r.maker = candidates[max(0, slices.IndexFunc(candidates, func(s *side) bool { return !s.isEmpty() }))]
-	return nil
-}
-
-// findServersBehind returns a side for each server behind an address of the Client that can make a join.
-func (r *round) findServersBehind(ctx context.Context, listed *side) ([]*side, error) {
-	verdict := r.whyNotOneServer(listed.address)
-	var behind []nomad.Member
-	for _, members := range listed.responders {
-		if self, ok := responder(members); ok {
-			behind = append(behind, self)
-		}
-	}
-	if verdict == nil && len(behind) == 1 {
-		if slices.Contains(r.httpAddresses(behind[0]), listed.address) {
-			return []*side{listed}, nil
-		}
-		// The listed address will do too, so one that a firewall blocks must not take long.
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.settings.GracePeriod())
-		defer cancel()
-	}
-	own, errs := r.askEach(ctx, behind, true)
-	own = slices.DeleteFunc(own, func(s *side) bool { return s == nil })
-	switch {
-	case len(own) > 0:
-		return own, nil
-	case verdict == nil, verdict == errSeveralServers && r.settings.AcceptsUnchecked:
-		return []*side{listed}, nil
-	case verdict == errSeveralServers:
-		verdict = fmt.Errorf("%s: %w", listed.address, verdict)
-	}
-	if err := cmp.Or(errs...); err != nil {
-		verdict = fmt.Errorf("%w, and %w", verdict, err)
-	}
-	return nil, fmt.Errorf("cannot tell which server would make the join: %w; %w", verdict, notChecked("join at any server"))
-}
-
 // httpAddresses returns the addresses at which a server may listen for HTTP. It calls the function of
 // survey.WithAddress, so it must run in the caller's goroutine.
 func (r *round) httpAddresses(m nomad.Member) []string {
@@ -143,8 +96,7 @@ func (r *round) httpAddresses(m nomad.Member) []string {
 	return addresses
 }
 
-// askOnce returns the result of ask, or that of an earlier question at the same address. The side has an
-// error unless the address is that of one server.
+// askOnce returns the result of ask, or that of an earlier question at the same address.
 func (r *round) askOnce(address string, ask func() *side) *side {
 	r.askedMu.Lock()
 	if r.asked[address] == nil {
@@ -152,16 +104,27 @@ func (r *round) askOnce(address string, ask func() *side) *side {
 	}
 	once := r.asked[address]
 	r.askedMu.Unlock()
-	s := once()
+	return once()
+}
+
+// askServerOnce is like askOnce, but the side has an error unless the address is that of one server.
+func (r *round) askServerOnce(address string, ask func() *side) *side {
+	s := r.askOnce(address, ask)
 	if err := r.whyNotOneServer(address); s.err == nil && err != nil {
 		return &side{address: address, err: err}
 	}
 	return s
 }
 
-// showsClusterPeers reports whether a side has a server as its Raft peer that the Client's agents list.
+// showsClusterPeers reports whether a side has a server as its Raft peer that the Client's agents list as
+// alive. The only peer of a side that may have taken its address does not count.
 func (r *round) showsClusterPeers(s *side) bool {
-	isPeer := func(m nomad.Member) bool { return slices.Contains(s.ownPeers, reach.RaftAddress(m)) }
+	if len(s.ownPeers) == 1 && slices.ContainsFunc(r.listed, func(listed *side) bool { return mayBeSplit(s, listed) }) {
+		return false
+	}
+	isPeer := func(m nomad.Member) bool {
+		return m.Status == nomad.StatusAlive && slices.Contains(s.ownPeers, reach.RaftAddress(m))
+	}
 	return slices.ContainsFunc(r.listed, func(listed *side) bool {
 		return slices.ContainsFunc(listed.responders, func(members *nomad.Members) bool { return slices.ContainsFunc(members.Members, isPeer) })
 	})
@@ -185,7 +148,7 @@ func (r *round) askEach(ctx context.Context, members []nomad.Member, areListed b
 		m := members[i]
 		why := errNoAddress
 		for n, address := range addresses[i] {
-			s := r.askOnce(address, func() *side {
+			s := r.askServerOnce(address, func() *side {
 				if direct, err := survey.Direct(r.client, address, nomad.RoleServer, m.Region()); err == nil && areListed && !r.settings.IsFromGossip(address, m) {
 					return r.ask(ctx, direct)
 				}
@@ -202,115 +165,6 @@ func (r *round) askEach(ctx context.Context, members []nomad.Member, areListed b
 		errs[i] = fmt.Errorf("%s cannot be asked: %w", show.Line(m.Name), why)
 	})
 	return sides, errs
-}
-
-// askTargets resolves the targets, and asks each of their servers that has not been joined yet. While the
-// maker is empty, it asks the others too, because one of them may have data.
-func (r *round) askTargets(ctx context.Context) {
-	var asked []*targetServer
-	addresses := map[*targetServer][]string{}
-	users := map[string]map[netip.AddrPort]bool{} // users has the gossip addresses that lead to each HTTP address.
-	for _, address := range r.addresses {
-		t := newTarget(ctx, address)
-		r.targets = append(r.targets, t)
-		for _, server := range t.servers {
-			server.history = r.historyOf(server.joinAddress)
-			if !r.isDone(server) || r.maker.isEmpty() {
-				asked = append(asked, server)
-			}
-			addresses[server] = r.targetAddresses(server)
-			for _, address := range addresses[server] {
-				if users[address] == nil {
-					users[address] = map[netip.AddrPort]bool{}
-				}
-				const defaultGossipPort = 4648
-				users[address][netip.AddrPortFrom(server.ips[0], cmp.Or(t.port, defaultGossipPort))] = true
-			}
-		}
-	}
-	wait.Concurrently(len(asked), survey.DefaultConcurrency, func(i int) {
-		r.askTarget(ctx, asked[i], addresses[asked[i]], func(address string) bool { return len(users[address]) > 1 })
-	})
-	for _, t := range r.targets {
-		t.keepOneIPVersion(r.maker)
-		r.servers = append(r.servers, t.servers...)
-	}
-	for _, server := range r.servers {
-		r.add(server.sides...)
-	}
-}
-
-// targetAddresses returns the addresses at which a target's server may listen for HTTP.
-func (r *round) targetAddresses(server *targetServer) []string {
-	for _, s := range r.sides {
-		if self, ok := s.self(); ok && server.isAt(self) && r.whyNotOneServer(s.address) == nil {
-			return []string{s.address}
-		}
-	}
-	if member, ok := server.listedBy(r.maker); ok {
-		return r.httpAddresses(member)
-	}
-	var addresses []string
-	onMachine := slices.DeleteFunc(slices.Clone(r.listed), func(s *side) bool { return !slices.ContainsFunc(s.ips, server.hasIP) })
-	if len(onMachine) == 1 && !server.hasNeighbor(r.maker) {
-		addresses = append(addresses, onMachine[0].address) // The Client lists one nameless agent there.
-	}
-	for _, ip := range server.ips {
-		member := nomad.Member{Name: cmp.Or(server.name, server.gossipAddress(ip)), Addr: ip, Port: server.port}
-		addresses = append(addresses, r.httpAddresses(member)...)
-	}
-	return addresses
-}
-
-// askTarget sets the sides of a server, or else why there is none. It does not stop at the first address
-// that responds, which could be a proxy on the server's machine. isShared reports whether an address may
-// also be that of another target.
-func (r *round) askTarget(ctx context.Context, server *targetServer, addresses []string, isShared func(string) bool) {
-	sides := make([]*side, len(addresses))
-	errs := make([]error, len(addresses))
-	wait.Concurrently(len(addresses), survey.DefaultConcurrency, func(i int) {
-		s := r.askOnce(addresses[i], func() *side { return r.askAnonymously(ctx, addresses[i], "", r.showsClusterPeers) })
-		if s.err == nil && !r.mayBeAnotherAgent(ctx, s, server, isShared(addresses[i])) {
-			sides[i] = s
-			return
-		}
-		errs[i] = fmt.Errorf("%s: %s", s.address, reach.Reason(cmp.Or(s.err, errAnotherAgent)))
-	})
-	server.sides = slices.DeleteFunc(sides, func(s *side) bool { return s == nil })
-	switch {
-	case len(server.ips) == 0:
-		server.unasked = errors.New("this machine cannot resolve its name")
-	case len(server.sides) == 0:
-		server.unasked = cmp.Or(append(errs, errNoAddress)...)
-	}
-}
-
-// mayBeAnotherAgent reports whether a side may be another agent than the server that it was asked for,
-// such as one that runs on the same machine.
-func (r *round) mayBeAnotherAgent(ctx context.Context, s *side, server *targetServer, isShared bool) bool {
-	if self, ok := s.self(); ok {
-		// A server at another IP address that nobody knows is the target, which advertises that address.
-		isKnown := slices.ContainsFunc(r.listed, func(listed *side) bool { return listed.listsAsAlive(self) })
-		return !server.isAt(self) && (isShared || isKnown || server.hasIP(self.Addr))
-	}
-	if isShared {
-		return true
-	}
-	if !slices.ContainsFunc(r.listed, s.sharesPeer) {
-		return false
-	}
-	// The agent belongs to the cluster, but does not say who it is.
-	isGuessed := r.settings.Address == nil || slices.Contains(r.listed, s)
-	if isGuessed && server.hasNeighbor(r.maker) {
-		return true
-	}
-	if s.leader == "" {
-		return false // A server without a leader would take 5 s to report its health.
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	health, _ := s.client.Agent.Health(ctx)
-	return health != nil && health.Server == nil
 }
 
 // askFellows asks the other members that an empty server lists. A server that has joined a region without
@@ -376,7 +230,7 @@ func (r *round) askDetails(ctx context.Context) {
 		s := r.sides[i]
 		r.askPeers(ctx, s, needed[i])
 		if slices.ContainsFunc(r.sides, func(other *side) bool { return mayBeSplit(s, other) }) {
-			r.askLeader(ctx, s) // A failure leaves the leader empty, which counts as a conflict.
+			r.askLeader(ctx, s) // A failure counts as no leader.
 		}
 	})
 }

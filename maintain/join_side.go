@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"net/netip"
+	"net/url"
 	"slices"
 
 	"github.com/nomad-go/nomad"
@@ -41,11 +42,25 @@ type side struct {
 	peersErr map[string]error
 }
 
+// host returns the host of the side's address.
+func (s *side) host() string {
+	u, err := url.Parse(s.address)
+	if err != nil {
+		return ""
+	}
+	return u.Hostname()
+}
+
 // isEmpty reports whether the agent has no Raft peers in its own region.
 func (s *side) isEmpty() bool { return len(s.ownPeers) == 0 }
 
 // mayHaveData reports whether the side has Raft peers, or may have. That includes those of other regions.
 func (s *side) mayHaveData() bool { return !s.isEmpty() || len(s.regions) > 1 || len(s.peersErr) > 0 }
+
+// mayHaveDataIn is like mayHaveData, but only for one region whose peers it was asked for.
+func (s *side) mayHaveDataIn(region string) bool {
+	return len(s.peers[region]) > 0 || s.peersErr[region] != nil
+}
 
 // isTokenRefused reports whether the agent, and not a proxy's web page, has refused to list its members.
 func (s *side) isTokenRefused() bool {

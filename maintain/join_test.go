@@ -53,7 +53,8 @@ func TestJoinTwoRegions(t *testing.T) {
 	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
 		cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3))...)
 		eu := cluster.AddServer("far", nomadtest.Unjoined(), nomadtest.Expect(1), nomadtest.Region("eu"))
-		require.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("server-1"), []string{eu.SerfAddr()}, urls(cluster)))
+		client := cluster.Client("server-1", nomad.WithServerName("server.global.nomad"))
+		require.NoError(t, maintain.Join(within(t, time.Minute), client, []string{eu.SerfAddr()}, urls(cluster)))
 		assert.Equal(t, nomad.StatusAlive, statuses(t, cluster.Agent("server-1"))["far.eu"])
 	})
 }

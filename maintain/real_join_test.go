@@ -193,3 +193,32 @@ func TestSlowJoinAtCrashedServersAddress(t *testing.T) {
 		})
 	}
 }
+
+func TestSlowJoinTwoServersThatLeft(t *testing.T) {
+	inEachRealSetUp(t, realcluster.Options{IsEmpty: true}, func(t *testing.T, c realCluster) {
+		servers := c.bootstrapLeavers()
+		c.requireVoters(servers[0], 3)
+		for _, server := range servers[1:] {
+			server.Stop()
+			time.Sleep(3 * time.Second)
+		}
+		for _, server := range servers[1:] {
+			require.NoError(t, server.Start())
+		}
+		require.NoError(t, c.join(servers[0], servers...))
+		c.requireVoters(servers[0], 3)
+	})
+}
+
+// With ACLs, there is no token yet, so only the Raft peers show who has joined.
+func TestOnRealServersFirstBootstrapOfTwoRegions(t *testing.T) {
+	c := startReal(t, true)
+	var servers []*realcluster.Agent
+	for _, region := range []string{"global", "eu", "global", "eu"} {
+		servers = append(servers, c.unjoined(region, 2))
+	}
+	for range 2 {
+		require.NoError(t, c.join(servers[0], servers...))
+	}
+	assert.NoError(t, c.AwaitHealthy(t.Context()))
+}

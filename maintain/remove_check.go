@@ -83,10 +83,14 @@ func (r *removal) lookFor(ctx context.Context, name string, opts []survey.Option
 // whyMayExist returns an error if a server may list a name although a look has not found it. notFound is
 // the error of that search, which the result does not wrap.
 func (r *removal) whyMayExist(ctx context.Context, cluster *survey.Cluster, name string, notFound error) error {
-	if !slices.ContainsFunc(cluster.Regions, func(region *survey.Region) bool { return listsLeader(ctx, cluster, region) }) {
+	regions := cluster.Regions
+	if i := slices.IndexFunc(regions, func(region *survey.Region) bool { return strings.HasSuffix(name, "."+region.Name) }); i >= 0 {
+		regions = regions[i : i+1] // Other regions can keep the name anyway.
+	}
+	if !slices.ContainsFunc(regions, func(region *survey.Region) bool { return listsLeader(ctx, cluster, region) }) {
 		return refuse(nomad.ErrNoLeader, "%v; but none of them knows a leader, so others may list it", notFound)
 	}
-	for _, region := range cluster.Regions {
+	for _, region := range regions {
 		for _, server := range region.Servers {
 			if server.Member.Status == nomad.StatusAlive && !isReached(server) && !r.acceptsUnchecked {
 				return fmt.Errorf("%v; but %s may still list it: %s; %w",
@@ -98,8 +102,12 @@ func (r *removal) whyMayExist(ctx context.Context, cluster *survey.Cluster, name
 		return nil
 	}
 	members, err := cluster.Agent("").Agent.Members(ctx)
-	if other, ok := memberNamed(members, name); ok && !slices.Contains(r.regions, other.Region()) {
-		return refuse(nomad.ErrInvalidArgument, "%s is not in the region %s", show.Line(name), show.Line(strings.Join(r.regions, " or ")))
+	other, isElsewhere := findMember(members, func(m nomad.Member) bool {
+		mayBeMeant := m.Name == name || m.Name == name+"."+m.Region() && isDead(m)
+		return mayBeMeant && !slices.Contains(r.regions, m.Region())
+	})
+	if isElsewhere {
+		return refuse(nomad.ErrInvalidArgument, "%s is not in the region %s", show.Line(other.Name), show.Line(strings.Join(r.regions, " or ")))
 	}
 	return err
 }

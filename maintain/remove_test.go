@@ -342,6 +342,9 @@ func TestRemoveReportsOnlyGoneServerAsNotFound(t *testing.T) {
 		"server-5.global is not in the region eu": func(t *testing.T, c *nomadtest.Cluster) error {
 			return maintain.Remove(t.Context(), c.Client("server-1"), "server-5.global", urls(c), survey.WithRegions("eu"))
 		},
+		"server-5.global is not in": func(t *testing.T, c *nomadtest.Cluster) error {
+			return maintain.Remove(t.Context(), c.Client("server-1"), "server-5", urls(c), survey.WithRegions("eu"))
+		},
 		"server-2.global may still list it": func(t *testing.T, c *nomadtest.Cluster) error {
 			c.Agent("server-2").Inject(nomadtest.Stall())
 			return maintain.Remove(t.Context(), c.Client("server-1"), "server-9", urls(c))
@@ -363,6 +366,15 @@ func TestRemoveReportsOnlyGoneServerAsNotFound(t *testing.T) {
 			assert.NotErrorIs(t, err, nomad.ErrNotFound, want)
 		})
 	}
+}
+
+func TestRemoveAgainBesideRegionThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		cluster.Agent("server-6").Inject(nomadtest.Stall())
+		require.NoError(t, maintain.Remove(t.Context(), cluster.Client("server-1"), dead.Name, urls(cluster)))
+		assert.ErrorIs(t, maintain.Remove(t.Context(), cluster.Client("server-1"), dead.Name, urls(cluster)), nomad.ErrNotFound)
+	})
 }
 
 // The leader was started after server-5 had died, so it does not list that voter.

@@ -27,11 +27,11 @@ const maxCheckAge = 5 * time.Second
 // region keeps its quorum. A healthy region of three servers takes about two and a half minutes, in
 // addition to the restarts themselves.
 //
-// restart must restart or replace one server, for example through ssh, or else return [SkipServer]. It is
-// called from the caller's goroutine, only when [survey.WaitUntilSafeToStop] has found it safe to stop a
-// server, and never after the context has ended. It may return before the server has stopped, as
-// "ssh host reboot" does. If it fails, or the server has not restarted after five minutes although it
-// responds, the error names the server, and no other one is restarted.
+// restart must restart one server, for example through ssh, or replace it with [Remove] and [Join], or
+// return [SkipServer]. It is called from the caller's goroutine, only when [survey.WaitUntilSafeToStop]
+// has found it safe to stop a server, and never after the context has ended. It may return before the
+// server has stopped, as "ssh host reboot" does. If it fails, or the server is still running as before
+// after five minutes, the error names the server, and no other one is restarted.
 //
 // Restart goes on once the server's scheduler workers have a new start time, or it is no longer a member,
 // and the region is safe again, also after the last server. A server that has left the gossip pool, as
