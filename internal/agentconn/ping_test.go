@@ -125,11 +125,11 @@ func TestChangeAtFullAgent(t *testing.T) {
 	})
 }
 
-// TestChangeWithoutTLS has a refusal on a connection without TLS, which gets no ping. The agent's own refusal proves that nothing was done. One that a proxy
-// has passed on does not, because the proxy may use TLS.
+// TestChangeWithoutTLS has a refusal on a connection without TLS, which gets no ping before a POST. The agent's own refusal proves that nothing was done. One
+// that a proxy has passed on does not, because the proxy may use TLS.
 func TestChangeWithoutTLS(t *testing.T) {
 	passedOn := strings.Replace(tooMany, "Content-Type", "content-type", 1)
-	for refusal, want := range map[string]string{tooMany: "PUT PUT", passedOn: "PUT"} {
+	for refusal, want := range map[string]string{tooMany: "POST POST", passedOn: "POST"} {
 		inBubble(t, want, func(t *testing.T) {
 			client, methods := serveRawWith(t, "http", func(conn int, _ string) string {
 				if conn == 0 {
@@ -137,10 +137,39 @@ func TestChangeWithoutTLS(t *testing.T) {
 				}
 				return done
 			})
-			err := dispatch(t.Context(), client, nil)
+			_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPost, Path: "/v1/job/pay/dispatch"}, nil)
 			assert.Equal(t, refusal == passedOn, errors.Is(err, nomad.ErrOutcomeUnknown), err)
 			assert.Equal(t, refusal == tooMany, err == nil)
 			assert.Equal(t, want, methods())
+		})
+	}
+}
+
+// TestFirstPUTWithoutTLS has the ping that shows whether an address belongs to nginx.
+func TestFirstPUTWithoutTLS(t *testing.T) {
+	for name, test := range map[string]struct {
+		first, ping string // the responses on the first connection, and to the pings on the others
+		want        string
+	}{
+		"an agent":                 {done, done, "OPTIONS PUT PUT"},
+		"a full agent":             {tooMany, done, "OPTIONS OPTIONS PUT PUT"},
+		"a proxy that refuses it":  {badRequest, done, "OPTIONS PUT PUT"},
+		"a proxy that drops pings": {"", "", "OPTIONS OPTIONS OPTIONS PUT PUT"},
+	} {
+		inBubble(t, name, func(t *testing.T) {
+			client, methods := serveRawWith(t, "http", func(conn int, method string) string {
+				switch {
+				case conn == 0:
+					return test.first
+				case method == http.MethodOptions:
+					return test.ping
+				}
+				return done
+			})
+			require.NoError(t, dispatch(t.Context(), client, nil))
+			time.Sleep(time.Minute)
+			require.NoError(t, dispatch(t.Context(), client, nil))
+			assert.Equal(t, test.want, methods())
 		})
 	}
 }
