@@ -2,8 +2,10 @@ package transport
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 )
@@ -30,6 +32,45 @@ func (s *retrier) pinToFirstAddress(ctx context.Context) error {
 	req.isAboutOneAgent = true
 	req.pinned = s.monitor.region.given[0]
 	return nil
+}
+
+// isSubstitute reports whether a successful response describes another agent than the first, in a way
+// that an external client would mistake. Programs read "their" node ID from the official client's
+// Agent.Self, and cannot see that it has failed over. They also use it as a ping, so a server without
+// a node may answer, unless it stands in for an agent on the program's own machine.
+func (s *retrier) isSubstitute(last result) bool {
+	req := s.request
+	if !req.route.describesAgent || req.isFromLibrary || req.pinned != nil {
+		return false
+	}
+	first := s.monitor.region.given[0]
+	if last.err != nil || last.agent == first || last.res.StatusCode != http.StatusOK {
+		return false
+	}
+	return first.isOnThisMachine() && !last.agent.isOnThisMachine() || mayHaveNode(last.res)
+}
+
+// isOnThisMachine reports whether the agent's host is localhost or a loopback address.
+func (a *agent) isOnThisMachine() bool {
+	return a.isLoopback() || strings.EqualFold(a.url.Hostname(), "localhost")
+}
+
+// mayHaveNode reports whether a response of /v1/agent/self has a node ID, or has not arrived in full.
+func mayHaveNode(res *http.Response) bool {
+	body, isWhole := res.Body.(*bufferedBody)
+	if !isWhole {
+		return true
+	}
+	var self struct {
+		Stats struct {
+			Client struct {
+				NodeID string `json:"node_id"`
+			}
+		}
+	}
+	// Rejecting malformed JSON is left to the caller.
+	_ = json.Unmarshal(plainText(res.Header, body.buffer.Bytes(), largeResponse), &self)
+	return self.Stats.Client.NodeID != ""
 }
 
 // lacksRole reports whether err means that the agent has the wrong role for the request: it is a
