@@ -40,13 +40,19 @@ func (f *fileInfo) lengthFor(query url.Values) int64 {
 }
 
 // isSpecial reports whether the file is a device, a pipe or the like, whose size means nothing.
-func (f *fileInfo) isSpecial() bool { return strings.ContainsAny(f.FileMode, "DpS?") }
+func (f *fileInfo) isSpecial() bool { return strings.ContainsAny(f.FileMode, "Dp?") }
+
+// isUnreadable reports whether the file is a directory or a socket, which have no content.
+func (f *fileInfo) isUnreadable() bool { return f.IsDir || strings.Contains(f.FileMode, "S") }
 
 // A fileCheck holds what is needed to judge the length of one response.
 type fileCheck struct {
 	attempt *attempt
 	conns   *connections
 	before  *fileInfo
+
+	// query holds the offset and the limit of the request, if it has any.
+	query url.Values
 
 	// want is the length that the response has if the file does not change.
 	want int64
@@ -70,7 +76,7 @@ func (a *attempt) readFile(conns *connections) (*http.Response, error) {
 	if !strings.HasPrefix(req.path, "/v1/client/fs/readat/") {
 		query = nil // Only that endpoint has an offset and a limit.
 	}
-	check := &fileCheck{attempt: a, conns: conns, before: before, want: before.lengthFor(query)}
+	check := &fileCheck{attempt: a, conns: conns, before: before, query: query, want: before.lengthFor(query)}
 	if err = check.begin(res); err != nil && !isResponse(err) {
 		res.Body.Close()
 		return nil, err
@@ -176,11 +182,12 @@ func (c *fileCheck) begin(res *http.Response) error {
 		return nil
 	}
 	text := body.buffer.Bytes()
-	if c.before.IsDir || c.isProhibited(text) {
+	if c.before.isUnreadable() || c.isProhibited(text) {
 		return c.failWithBody(res, string(text))
 	}
 	err := c.verify(int64(len(text)))
-	if errors.Is(err, errFileIsUnchanged) && len(text) <= maxMessage && errorMessage.Match(text) {
+	isOtherContent := errors.Is(err, errFileIsUnchanged) || errors.Is(err, errOverLimit)
+	if isOtherContent && len(text) <= maxMessage && errorMessage.Match(text) {
 		return c.failWithBody(res, string(text))
 	}
 	if err == nil && len(text) > 0 && !c.attempt.request.isFromLibrary {
@@ -229,13 +236,19 @@ func (c *fileCheck) failWithBody(res *http.Response, message string) error {
 	return c.attempt.request.classify(res, message)
 }
 
-var errFileIsUnchanged = errors.New("the file has not changed")
+var (
+	errFileIsUnchanged = errors.New("the file has not changed")
+	errOverLimit       = errors.New("that is more than the request's limit")
+)
 
 // verify returns an error unless a response of the given length is complete. If the length is not the
 // expected one, it asks about the file again, because only a change of the file can explain that.
 func (c *fileCheck) verify(length int64) error {
 	if length == c.want {
 		return nil
+	}
+	if limit, _ := strconv.ParseInt(c.query.Get("limit"), 10, 64); limit > 0 && length > limit {
+		return c.wrongLength(length, errOverLimit)
 	}
 	ctx, cancel := WithTimeout(c.attempt.ctx, c.attempt.request.config.Timeout)
 	defer cancel()
@@ -255,12 +268,17 @@ func (c *fileCheck) verify(length int64) error {
 		reason = errors.New("the agent no longer describes the file")
 	case after.Size == c.before.Size && after.ModTime.Equal(c.before.ModTime):
 		reason = errFileIsUnchanged
-	case length < c.want && after.Size > c.before.Size:
-		reason = errors.New("the file has grown")
+	case length < min(c.want, after.lengthFor(c.query)):
+		reason = errors.New("the file was longer both before and afterwards")
 	default:
 		// The file has grown before it was read, or has been replaced.
 		return nil
 	}
+	return c.wrongLength(length, reason)
+}
+
+// wrongLength returns the error for a response whose length cannot be right for the given reason.
+func (c *fileCheck) wrongLength(length int64, reason error) error {
 	return failure{error: fmt.Errorf("%w: it has %d bytes instead of %d: %w", ErrInvalidResponse, length, c.want, reason), temporary: true}
 }
 

@@ -31,6 +31,15 @@ func fileOf(size, second int) statReply {
 	return statReply{status: 200, body: fmt.Sprintf(`{"Size":%d,"FileMode":"-rw-r--r--","ModTime":"2000-01-01T00:00:%02dZ"}`, size, second)}
 }
 
+// busyFile describes a file that is written to between any two replies, and grows by growth each time.
+func busyFile(size, growth int) []statReply {
+	var replies []statReply
+	for second := range 20 {
+		replies = append(replies, fileOf(size+second*growth, second))
+	}
+	return replies
+}
+
 // A fileAgent sends content with status 200 for every file, compressed if that is asked for. It gives
 // the replies to stat in their order, and then repeats the last one.
 type fileAgent struct {
@@ -118,18 +127,21 @@ func TestFiles(t *testing.T) {
 		wantStats     int32  // if the file is read
 		wantErr       string // empty if the file is read
 	}{
-		"a short file":          {content: "hello", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"a long file":           {content: long, replies: replies{fileOf(5000, 0)}, wantStats: 1},
-		"an empty file":         {replies: replies{fileOf(0, 0)}, wantStats: 1},
-		"a file of zeros":       {content: `{"a":0,"b":0}`, replies: replies{fileOf(13, 0)}, wantStats: 1},
-		"a file with a message": {content: missing, replies: replies{fileOf(len(missing), 0)}, wantStats: 1},
-		"a part":                {path: readAt + "&offset=1&limit=3", content: "ell", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"the last part":         {path: readAt + "&offset=3&limit=9", content: "lo", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"a part past the end":   {path: readAt + "&offset=9&limit=0", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"a growing file":        {content: long, replies: replies{fileOf(4000, 0), fileOf(6000, 1)}, wantStats: 2},
-		"a replaced file":       {content: long, replies: replies{fileOf(9000, 0), fileOf(5000, 1)}, wantStats: 2},
-		"a rotated file":        {content: long, replies: replies{fileOf(4000, 0), {status: 404, body: missing}}, wantStats: 2},
-		"a pipe":                {content: "hello", replies: replies{{status: 200, body: `{"FileMode":"prw-------"}`}}, wantStats: 1},
+		"a short file":              {content: "hello", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"a long file":               {content: long, replies: replies{fileOf(5000, 0)}, wantStats: 1},
+		"an empty file":             {replies: replies{fileOf(0, 0)}, wantStats: 1},
+		"a file of zeros":           {content: `{"a":0,"b":0}`, replies: replies{fileOf(13, 0)}, wantStats: 1},
+		"a file with a message":     {content: missing, replies: replies{fileOf(len(missing), 0)}, wantStats: 1},
+		"a part":                    {path: readAt + "&offset=1&limit=3", content: "ell", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"the last part":             {path: readAt + "&offset=3&limit=9", content: "lo", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"a part past the end":       {path: readAt + "&offset=9&limit=0", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"a growing file":            {content: long, replies: replies{fileOf(4000, 0), fileOf(6000, 1)}, wantStats: 2},
+		"a replaced file":           {content: long, replies: replies{fileOf(9000, 0), fileOf(5000, 1)}, wantStats: 2},
+		"a rotated file":            {content: long, replies: replies{fileOf(4000, 0), {status: 404, body: missing}}, wantStats: 2},
+		"a file that is written to": {content: long, replies: replies{fileOf(5000, 0), fileOf(5000, 1)}, wantStats: 1},
+		"a part that grows":         {path: readAt + "&offset=3&limit=4", content: "lo w", replies: replies{fileOf(5, 0), fileOf(11, 1)}, wantStats: 2},
+		"a part that shrinks":       {path: readAt + "&offset=3&limit=4", content: "lo", replies: replies{fileOf(11, 0), fileOf(5, 1)}, wantStats: 2},
+		"a pipe":                    {content: "hello", replies: replies{{status: 200, body: `{"FileMode":"prw-------"}`}}, wantStats: 1},
 
 		"a fake with 501":              {content: "hello", replies: replies{{status: 501}}, wantStats: 1},
 		"a fake with another document": {content: "hello", replies: replies{{status: 200, body: "[]"}}, wantStats: 1},
@@ -155,6 +167,17 @@ func TestFiles(t *testing.T) {
 		"a file and a message":            {content: long + "connection reset", replies: replies{fileOf(5000, 0)}, wantErr: "instead of 5000"},
 		"a cut file that grows": {
 			content: long, replies: replies{fileOf(9000, 0), fileOf(9001, 1), fileOf(9002, 2), fileOf(9003, 3), fileOf(9004, 4)}, wantErr: "it has 5000 bytes",
+		},
+		"a cut file that is written to": {content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 9000"},
+		"a cut file that shrinks":       {content: long, replies: busyFile(9000, -1), wantErr: "it has 5000 bytes"},
+		"a cut part":                    {path: readAt + "&offset=1&limit=6000", content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 6000"},
+		"a message over the limit": {
+			path: readAt + "&offset=0&limit=3", content: "open f: permission denied", replies: busyFile(9000, 1), wantErr: "500 open f: permission denied",
+		},
+		"a part over the limit": {path: readAt + "&offset=0&limit=4000", content: long, replies: busyFile(9000, 1), wantErr: "instead of 4000"},
+		"a socket": {
+			content: "open f: no such device or address", replies: replies{{status: 200, body: `{"FileMode":"Srw-rw-rw-"}`}},
+			wantErr: "500 open f: no such device or address",
 		},
 		"a node that dies": {content: long, replies: replies{fileOf(9000, 0), {status: 404, body: "No path to node"}}, wantErr: "No path to node"},
 	} {
