@@ -1,6 +1,7 @@
 package transport_test
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"sync/atomic"
@@ -54,5 +55,47 @@ func TestCanceledProbeIsNotLogged(t *testing.T) {
 		time.Sleep(time.Minute)
 		assert.Zero(t, runningProbes.Load())
 		assert.Equal(t, before, records.Load())
+	})
+}
+
+// A probe that the last call of a test has started can begin to run only after the cluster's cleanup.
+// synctest panics if it then waits in a wrapper that plays a hung agent.
+func TestProbeOfWrappersAgentAfterCluster(t *testing.T) {
+	const played = "192.0.2.1:4646"
+	afterClose := func(t *testing.T, play roundTripFunc) *nomad.Client {
+		cluster := nomadtest.New(t)
+		client := testkit.NewClient(t, nomad.WithAddresses("http://"+played, cluster.URL("server-1")),
+			nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+				return roundTripFunc(func(req *http.Request) (*http.Response, error) {
+					if req.URL.Host == played {
+						return play(req)
+					}
+					return next.RoundTrip(req)
+				})
+			}))
+		cluster.Close()
+		return client
+	}
+	t.Run("a hung agent", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			var waiting atomic.Int32
+			client := afterClose(t, func(req *http.Request) (*http.Response, error) {
+				waiting.Add(1)
+				defer waiting.Add(-1)
+				<-req.Context().Done()
+				return nil, req.Context().Err()
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			require.Error(t, errorOf(client.Status.Leader(ctx)))
+			synctest.Wait()
+			assert.Zero(t, waiting.Load())
+		})
+	})
+	t.Run("a healthy agent", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			client := afterClose(t, new(selfAgents).RoundTrip)
+			assert.NoError(t, errorOf(client.Status.Leader(t.Context())))
+		})
 	})
 }
