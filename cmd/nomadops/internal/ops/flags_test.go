@@ -92,6 +92,29 @@ func TestFlagInPlaceOfPath(t *testing.T) {
 	})
 }
 
+// A script has written "-token $T -nodes", and T is empty.
+func TestFlagInPlaceOfValue(t *testing.T) {
+	inUntouchedCluster(t, func(t *testing.T) {
+		eachValueFlag(func(subcommand, name, _ string) {
+			if name == "-grep" {
+				return
+			}
+			for _, next := range []string{"-json", "--json", "-wait=5m", "-f", "--"} {
+				got := runAs(t, "nomadops", subcommand, name, next)
+				assert.Equal(t, 2, got.code, "%s %s %s", subcommand, name, next)
+				matches(t, got.log, "^nomadops: "+name+" wants a (path|value), but ")
+			}
+		})
+		want := "nomadops: -token wants a value, but what follows it looks like a flag; give a value, or leave -token out\n"
+		assert.Equal(t, result{2, "", want}, runAs(t, "nomadops", "rotate-key", "-out", "key", "-token", "-keep"))
+	})
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(1), nomadtest.LogFile()).Agent("server-1")
+		got := run(t, agent, "logs", "-since", "1m", "-follow=false", "-grep", "-web")
+		assert.Zero(t, got.code, got.log)
+	})
+}
+
 func TestKeyInPlaceOfPath(t *testing.T) {
 	inUntouchedCluster(t, func(t *testing.T) {
 		key := randomGossipKey()
