@@ -163,6 +163,33 @@ func TestDeployRetriesRegistration(t *testing.T) {
 	assert.Equal(t, 1, registered.Hits())
 }
 
+// The job file takes precedence over the environment, as it does for "nomad job run".
+func TestDeployFollowsJobFile(t *testing.T) {
+	skipIfShort(t)
+	if os.Getenv("NOMAD_TEST_ALL") == "" {
+		t.Skip("it downloads the official client; set NOMAD_TEST_ALL")
+	}
+	_, source := readmePrograms(t)
+	deploy := buildProgram(t, source)
+	for job, want := range map[string]string{
+		`{"ID":"web"}`:                       "namespace=prod&region=global",
+		`{"ID":"web","Namespace":"staging"}`: "namespace=staging&region=global",
+		`{"ID":"web","Namespace":"default"}`: "namespace=default&region=global",
+		`{"ID":"web","Region":"eu"}`:         "namespace=prod&region=eu",
+	} {
+		agent := nomadtest.New(t).Agent("server-1")
+		agent.Inject(nomadtest.Status(200, job), nomadtest.On("/v1/jobs/parse"))
+		agent.Inject(nomadtest.Status(200, `{"EvalID":"1"}`), nomadtest.On("/v1/jobs"))
+
+		_, err := deploy.run(t, []string{"NOMAD_ADDR=" + agent.URL(), "NOMAD_NAMESPACE=prod", "NOMAD_REGION=global"})
+		require.NoError(t, err)
+		requests := agent.Requests()
+		i := slices.IndexFunc(requests, func(r nomadtest.Request) bool { return r.Path == "/v1/jobs" })
+		require.NotEqual(t, -1, i)
+		assert.Equal(t, want, requests[i].Query.Encode(), job)
+	}
+}
+
 // buildShortRestart builds the guide's rolling restart with a minimum healthy time of a millisecond.
 // TestProgramsOnRealServers runs the program unchanged.
 func buildShortRestart(t *testing.T) program {
