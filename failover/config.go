@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -140,6 +141,32 @@ func configOptions(conf *api.Config, addresses []string, direct *http.Client) []
 		agents = append(agents, agentAddress(conf, address))
 	}
 	return slices.Concat(headerOptions(conf), []nomad.Option{nomad.WithAddresses(agents...)}, connectionOptions(conf, direct))
+}
+
+// An optionPolicy knows which settings of a nomad.Client come from options of their own. The Transport
+// of that Client's HTTPClient implements it.
+type optionPolicy interface {
+	Overrules(namespace, region, token string) (ofNamespace, ofRegion, ofToken bool)
+}
+
+// checkOverruled returns an error if an option of client would have no effect, because the official
+// client puts another value from conf into each request. A program often does not know of that value,
+// which api.DefaultConfig takes from a variable that Nomad sets in its tasks.
+func checkOverruled(conf *api.Config, client *nomad.Client) error {
+	overruled := func(option, field, variable string) error {
+		return fmt.Errorf("%w: failover.NewClient: config.%s (%s) would overrule %s: set config.%[2]s instead",
+			nomad.ErrInvalidArgument, field, variable, option)
+	}
+	namespace, region, token := client.HTTPClient().Transport.(optionPolicy).Overrules(conf.Namespace, conf.Region, conf.SecretID)
+	switch {
+	case namespace:
+		return overruled("WithNamespace", "Namespace", "NOMAD_NAMESPACE")
+	case region:
+		return overruled("WithRegion", "Region", "NOMAD_REGION")
+	case token:
+		return overruled("WithToken", "SecretID", "NOMAD_TOKEN")
+	}
+	return nil
 }
 
 // connectionOptions returns those of the configOptions that hold no address and no credentials.

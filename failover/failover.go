@@ -34,13 +34,14 @@ import (
 // [nomad.WithAddresses] or [nomad.WithDiscovery]. NewClient does not connect to an agent.
 //
 // Every field of config has the same meaning as for [api.NewClient]. An option that sets addresses
-// replaces config.Address, but a token, namespace or region in config takes precedence over an
-// option. A namespace that Nomad cannot have is an error. Like the official client, the result asks
-// for compressed responses. On a fast network, [nomad.WithCompression](false) makes it several times
-// faster. A file that config.TLSConfig names can have up to 4 MiB.
+// replaces config.Address. [nomad.WithNamespace], [nomad.WithRegion] and [nomad.WithToken] are refused
+// with [nomad.ErrInvalidArgument] if config has another value, and so is a namespace that Nomad cannot
+// have. Like the official client, the result asks for compressed responses. On a fast network,
+// [nomad.WithCompression](false) makes it several times faster. A file that config.TLSConfig names can
+// have up to 4 MiB.
 //
 // The option [nomad.FromEnvironment] lets NOMAD_ADDR win over config.Address, and any TLS variable
-// then replaces all of config.TLSConfig.
+// then replaces all of config.TLSConfig. A token, namespace or region in config wins over its variable.
 //
 // If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
 // of them on to another call of NewClient. Do not build other URLs from it, because its path holds the
@@ -99,6 +100,10 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 		return api.NewClient(conf)
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := checkOverruled(conf, client); err != nil {
+		client.Close()
 		return nil, err
 	}
 	if conf.SecretID != "" {

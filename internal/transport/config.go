@@ -38,6 +38,9 @@ type Config struct {
 	Namespace string
 	Token     Token
 
+	// Explicit says which of these three come from options of their own, and not from the environment.
+	Explicit struct{ Region, Namespace, Token bool }
+
 	// Header is added to every request to an agent.
 	Header http.Header
 
