@@ -173,7 +173,7 @@ func matrixFaults(t *testing.T) []*matrixFault {
 			if config == nil {
 				then(c)
 			} else if over := tls.Server(c.Conn, config); over.Handshake() == nil {
-				then(&faulty{over, c.valid})
+				then(&faulty{Conn: over, valid: c.valid})
 				over.Close()
 			}
 		}

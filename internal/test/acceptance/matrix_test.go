@@ -180,6 +180,8 @@ func TestFaultMatrixIsComplete(t *testing.T) {
 type faulty struct {
 	net.Conn
 	valid string // a response to the call
+
+	isPing bool // whether the request was the "OPTIONS *" that precedes a first write
 }
 
 func (c *faulty) say(texts ...string) { io.WriteString(c, strings.Join(texts, "")) }
@@ -211,6 +213,7 @@ func (c *faulty) readRequest() bool {
 		}
 		head = append(head, buffer[:n]...)
 	}
+	c.isPing = bytes.HasPrefix(head, []byte("OPTIONS * "))
 	return true
 }
 
@@ -256,7 +259,7 @@ func tryFault(t *testing.T, fault *matrixFault, call matrixCall) {
 	var requests atomic.Int64
 	agent := serve(t, func(conn net.Conn) {
 		conn.SetDeadline(time.Now().Add(time.Hour)) // or a connection that is left would never end
-		c := &faulty{conn, call.valid}
+		c := &faulty{Conn: conn, valid: call.valid}
 		switch {
 		case !mended.Load() && fault.connect != nil:
 			fault.connect(c)
@@ -264,7 +267,9 @@ func tryFault(t *testing.T, fault *matrixFault, call matrixCall) {
 		case mended.Load():
 			c.say(whole("200 OK", "application/json", call.valid))
 		default:
-			requests.Add(1)
+			if !c.isPing {
+				requests.Add(1)
+			}
 			fault.request(c)
 		}
 	})
