@@ -11,6 +11,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // errStopping replaces the empty response of an agent that is shutting down. That response looks
@@ -157,7 +158,7 @@ func (r *request) isAgentStopping(ctx context.Context, conns *connections) bool 
 			// An exiting agent closes its connections one by one. Try again, because a new
 			// connection will be refused if it has exited.
 			dropped++
-			sleep(ctx, 10*time.Millisecond)
+			wait.Sleep(ctx, 10*time.Millisecond)
 		default:
 			return ctx.Err() != nil || showsOutage(err)
 		}

@@ -161,11 +161,3 @@ func Cause(ctx context.Context) error {
 	}
 	return fmt.Errorf("%w: %w", err, why)
 }
-
-// sleep waits for the given duration, or until ctx ends.
-func sleep(ctx context.Context, duration time.Duration) {
-	select {
-	case <-time.After(duration):
-	case <-ctx.Done():
-	}
-}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad/internal/agentconn"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 const (
@@ -54,7 +55,7 @@ func (s *retrier) backOff(ctx context.Context) bool {
 		return false
 	}
 	s.retries++
-	sleep(ctx, pause)
+	wait.Sleep(ctx, pause)
 	return ctx.Err() == nil
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // A part is one file that a bundle should contain. Its exported fields are its entry in the manifest.
@@ -161,7 +162,7 @@ func profilePart(file string, r route, opts nomad.ProfileOptions) *part {
 		// An agent that is both server and client is asked for a CPU profile in each role, but can
 		// record only one at a time. The request that it refuses waits for the other one to finish.
 		if responseContains(err, "cpu profiling already in use") {
-			sleep(ctx, opts.Duration+time.Second)
+			wait.Sleep(ctx, opts.Duration+time.Second)
 			profile, err = r.client.Agent.Profile(ctx, opts)
 		}
 		if err != nil {

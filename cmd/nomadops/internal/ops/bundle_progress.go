@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 const (
@@ -59,7 +61,7 @@ func (bp *bundleProgress) report(ctx context.Context, deadline time.Time) {
 	printed := map[problem]bool{}
 	printedPending := false
 	for {
-		sleep(ctx, progressInterval)
+		wait.Sleep(ctx, progressInterval)
 		if ctx.Err() != nil {
 			return
 		}

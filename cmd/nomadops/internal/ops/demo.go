@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -54,7 +55,7 @@ func simulateActivity(cluster *nomadtest.Cluster) (stop func()) {
 			case 50:
 				cluster.Agent("server-2").Start()
 			}
-			sleep(ctx, 100*time.Millisecond)
+			wait.Sleep(ctx, 100*time.Millisecond)
 		}
 	})
 	return func() {

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -82,7 +83,7 @@ func slowStoredLog(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
 		io.WriteString(w, testkit.Frame(storedText(5*time.Minute, fmt.Sprint("agent: entry ", i))))
 		http.NewResponseController(w).Flush()
 		if i == 14 {
-			sleep(r.Context(), mergePatience+time.Second)
+			wait.Sleep(r.Context(), mergePatience+time.Second)
 		}
 	}
 }

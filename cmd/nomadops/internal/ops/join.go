@@ -15,6 +15,7 @@ import (
 	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/surveyopts"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
@@ -185,7 +186,7 @@ func (j *joiner) settle(ctx context.Context) (*joinResult, error) {
 		if len(last.problems) == 0 || timedOut {
 			return last, nil
 		}
-		sleep(ctx, j.opts.every)
+		wait.Sleep(ctx, j.opts.every)
 	}
 }
 

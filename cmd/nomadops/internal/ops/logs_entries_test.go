@@ -15,6 +15,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/watch"
 )
@@ -178,7 +179,7 @@ func TestDroppedEntries(t *testing.T) {
 			defer cancel()
 			agent.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
 				fmt.Fprint(w, testkit.Frame("[WARN] Monitor dropped 512 logs during monitor request\n"))
-				for ; r.Context().Err() == nil; sleep(r.Context(), time.Second) {
+				for ; r.Context().Err() == nil; wait.Sleep(r.Context(), time.Second) {
 					fmt.Fprint(w, "{}")
 					http.NewResponseController(w).Flush()
 				}
@@ -235,7 +236,7 @@ func endlessStoredLog(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc
 	for i := 0; r.Context().Err() == nil; i++ {
 		fmt.Fprint(w, testkit.Frame(storedText(5*time.Minute, fmt.Sprint("agent: entry ", i))))
 		http.NewResponseController(w).Flush()
-		sleep(r.Context(), time.Second)
+		wait.Sleep(r.Context(), time.Second)
 	}
 	panic(http.ErrAbortHandler) // Otherwise the log of an agent that stops could look complete.
 }
@@ -266,7 +267,7 @@ func TestInterruptedWhileFillingGap(t *testing.T) {
 		time.Sleep(time.Hour)
 		agent.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
 			fmt.Fprint(w, testkit.Frame(storedText(time.Hour, "agent: started")+storedText(0, "agent: entry 1")))
-			for ; r.Context().Err() == nil; sleep(r.Context(), time.Second) {
+			for ; r.Context().Err() == nil; wait.Sleep(r.Context(), time.Second) {
 				fmt.Fprint(w, "{}")
 				http.NewResponseController(w).Flush()
 			}

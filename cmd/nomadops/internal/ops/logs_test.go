@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/urfave/cli/v3"
 
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -399,7 +400,7 @@ func TestHungJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Debug())
 		cluster.Agent("server-3").Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
-			for ; r.Context().Err() == nil; sleep(r.Context(), time.Second) {
+			for ; r.Context().Err() == nil; wait.Sleep(r.Context(), time.Second) {
 				fmt.Fprint(w, "{}")
 				http.NewResponseController(w).Flush()
 			}

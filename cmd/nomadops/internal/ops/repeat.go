@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // repeat implements the flag -every. It calls run once if the interval is 0. Otherwise it calls run
@@ -22,7 +24,7 @@ func repeat(ctx context.Context, interval time.Duration, out *printer, run func(
 		if ctx.Err() == nil {
 			ensureHeading() // With -quiet, a round can end without any output.
 		}
-		sleep(ctx, interval)
+		wait.Sleep(ctx, interval)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -55,12 +57,4 @@ func inParallel(n int, do func(i int)) {
 		calls.Go(func() { do(i) })
 	}
 	calls.Wait()
-}
-
-// sleep is like time.Sleep, but returns early if the context ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

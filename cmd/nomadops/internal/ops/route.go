@@ -14,6 +14,7 @@ import (
 	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/logcheck"
 	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -259,7 +260,7 @@ func (r *route) openLiveLog(ctx context.Context, opts nomad.MonitorOptions) (*no
 	isTurnedAway := errors.Is(err, nomad.ErrUnavailable) && errors.As(err, new(*nomad.APIError))
 	if isTurnedAway && logcheck.IsSkipped(ctx) {
 		// A proxy with a rate limit can refuse every request that directly follows the one for Self.
-		sleep(ctx, time.Second)
+		wait.Sleep(ctx, time.Second)
 		return r.client.Agent.Monitor(ctx, opts)
 	}
 	return log, err

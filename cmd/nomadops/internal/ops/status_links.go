@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -25,7 +26,7 @@ func addCutLinks(ctx context.Context, conn *connection, cluster *survey.Cluster)
 	if len(links) == 0 {
 		return
 	}
-	sleep(ctx, linkPause)
+	wait.Sleep(ctx, linkPause)
 	again, err := conn.quickLook(ctx, everyServer)
 	if err != nil {
 		return

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // refusalInterval is the pause before a request with a refused token is sent again.
@@ -41,7 +42,7 @@ func retryRefused[T any](ctx context.Context, limit time.Duration, onRetry func(
 		if onRetry != nil {
 			onRetry()
 		}
-		sleep(ctx, refusalInterval)
+		wait.Sleep(ctx, refusalInterval)
 		if ctx.Err() != nil {
 			break
 		}
