@@ -99,7 +99,7 @@ func TestJoinAtLoadBalancer(t *testing.T) {
 	inLab(t, "its servers cannot be reached", func(l lab) {
 		fresh := l.empty("fresh")
 		client := balance(l.Agent("client-1"), l.Agents()[:3]...)
-		l.requireRefused(l.join(client, only(fresh), fresh), survey.ErrNotChecked, "several servers respond there")
+		l.requireRefused(l.join(client, only(fresh), fresh), survey.ErrNotChecked, l.URL("client-1")+": several servers respond there")
 		assert.NoError(l.t, l.join(client, survey.WithUncheckedServers(), fresh))
 	})
 	inLab(t, "there is no token", func(l lab) {
@@ -360,6 +360,7 @@ func TestJoinWithMembersID(t *testing.T) {
 		clone, began := clone(l), time.Now()
 		assert.ErrorContains(l.t, l.join(l.old.Client(), l.urls(), clone), running)
 		assert.Zero(l.t, time.Since(began))
+		assert.ErrorContains(l.t, l.join(l.old.Client(), only(), clone), running, "a second run must say so too")
 	}, nomadtest.ACLs())
 }
 
@@ -429,6 +430,7 @@ func TestJoinAtDeadPeersAddress(t *testing.T) {
 	inLab(t, "with a leader", func(l lab) {
 		stranger := takeAddress(l, l.old.RPCAddr())
 		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
+		l.requireRefused(l.join(l.old.Client(nomad.WithToken("")), l.urls(), stranger), nomad.ErrConflict, separate)
 	}, nomadtest.ACLs())
 	inLab(t, "without a quorum", func(l lab) {
 		stranger := takeAddress(l, "")

@@ -38,9 +38,6 @@ func (r *round) findServersBehind(ctx context.Context, listed *side) ([]*side, e
 		}
 	}
 	if verdict == nil && len(behind) == 1 {
-		if slices.Contains(r.httpAddresses(behind[0]), listed.address) {
-			return []*side{listed}, nil
-		}
 		// The listed address will do too, so one that a firewall blocks must not take long.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, r.settings.GracePeriod())

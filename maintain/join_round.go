@@ -61,7 +61,7 @@ func (j *joiner) askAll(ctx context.Context, previous *round) (*round, error) {
 	if j.first == nil || j.first.members == nil {
 		j.first = r.maker
 	}
-	if r.maker.members == nil && !r.maker.isTokenRefused() && j.joinedAddresses() != nil {
+	if r.maker.members == nil && !r.maker.isTokenRefused() {
 		return nil, r.maker.membersErr
 	}
 	if r.maker.isTokenRefused() && r.maker.leader != "" {

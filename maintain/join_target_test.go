@@ -94,6 +94,17 @@ func TestJoinAddresses(t *testing.T) {
 	}
 }
 
+func TestJoinOfUnknownNameIsNotChecked(t *testing.T) {
+	setHosts(t, nil)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		err := Join(ctx, nomadtest.New(t).Client("server-1"), []string{"internal.test"})
+		assert.ErrorIs(t, err, survey.ErrNotChecked)
+		assert.ErrorContains(t, err, "this machine cannot resolve its name")
+	})
+}
+
 // TestCheckMemberIPv6 writes the address of a member in several ways.
 func TestCheckMemberIPv6(t *testing.T) {
 	setHosts(t, nil)

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -246,5 +247,105 @@ func TestJoinWithAnotherPort(t *testing.T) {
 		atServer := survey.WithAddress(func(nomad.Member) string { return cluster.URL("server-1") })
 		err := maintain.Join(within(t, time.Minute), cluster.Client("server-1"), []string{"192.0.2.1:4647"}, atServer)
 		assert.ErrorContains(t, err, "4647 is Nomad's default RPC port, but this address needs the gossip port")
+	})
+}
+
+func TestJoinFailsAtOnce(t *testing.T) {
+	inLab(t, "no agent responds", func(l lab) {
+		l.old.Stop()
+		err := l.join(l.old.Client(), l.urls(), l.empty("fresh"))
+		l.requireRefused(err, nomad.ErrUnavailable, "connection refused")
+		assert.NotErrorIs(l.t, err, context.DeadlineExceeded)
+	})
+	inLab(t, "the members cannot be listed", func(l lab) {
+		fresh := l.empty("fresh")
+		l.old.Inject(nomadtest.Status(403, "<html>a proxy</html>"), nomadtest.On("members"))
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrPermissionDenied, "/v1/agent/members")
+	})
+	inLab(t, "another gossip key", func(l lab) {
+		fresh := l.empty("fresh", nomadtest.GossipKey("MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="))
+		for _, err := range []error{l.join(l.old.Client(), l.urls(), fresh), l.join(fresh.Client(), l.urls(), l.old)} {
+			assert.ErrorIs(l.t, err, nomad.ErrJoinFailed)
+			assert.ErrorContains(l.t, err, "a different gossip key")
+			assert.NotErrorIs(l.t, err, context.DeadlineExceeded)
+		}
+	})
+}
+
+func TestJoinWithoutToken(t *testing.T) {
+	inLab(t, "the Raft peers confirm it", func(l lab) {
+		fresh := l.empty("fresh")
+		require.NoError(l.t, l.join(l.old.Client(nomad.WithToken("")), l.urls(), fresh))
+		assert.True(l.t, l.has(fresh))
+	}, nomadtest.ACLs())
+	inLab(t, "there are none yet", func(l lab) {
+		a, b := l.empty("a"), l.empty("b")
+		assert.ErrorContains(l.t, l.join(a.Client(nomad.WithToken("")), l.urls(), b), "is not a Raft peer yet")
+	}, nomadtest.ACLs())
+}
+
+// The server begins to accept the token while it is probed, and so seems to be two servers.
+func TestJoinProbesAgain(t *testing.T) {
+	inLab(t, "with ACLs", func(l lab) {
+		fresh := l.empty("fresh")
+		var probes atomic.Int32
+		l.old.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.Close && probes.Add(1) <= 3 {
+				refusal(w, r, next)
+				return
+			}
+			next(w, r)
+		}, nomadtest.On("members"))
+		assert.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+	}, nomadtest.ACLs())
+}
+
+func TestJoinFindsListedTarget(t *testing.T) {
+	inLab(t, "its address cannot be guessed", func(l lab) {
+		fresh := l.empty("fresh")
+		assert.NoError(l.t, l.join(l.old.Client(nomad.WithAddresses(l.old.URL(), fresh.URL())), only(), fresh))
+	})
+}
+
+func TestJoinReportsStatusOfMember(t *testing.T) {
+	inLab(t, "it stays leaving", func(l lab) {
+		editMembers(l.old, func(members *nomad.Members) { members.Members[1].Status = nomad.StatusLeaving })
+		err := l.join(l.old.Client(), survey.WithUncheckedServers(), l.Agent("server-2"))
+		assert.ErrorContains(l.t, err, "this is the address of server-2.global, whose status is leaving")
+	})
+}
+
+// Each server has an authenticating proxy at a host of its own, and the Client has a load balancer.
+func TestJoinAtAddressThatCallerHasChosen(t *testing.T) {
+	inLab(t, "it gets the credentials", func(l lab) {
+		fresh := l.empty("fresh")
+		for _, server := range l.Agents()[:2] {
+			server.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if r.Header.Get("X-Proxy-Key") == "" {
+					http.Error(w, "no key", http.StatusUnauthorized)
+					return
+				}
+				next(w, r)
+			})
+			editMembers(server, func(members *nomad.Members) {
+				for i, m := range members.Members {
+					if m.Name != fresh.MemberName() {
+						members.Members[i].Addr = netip.AddrFrom4([4]byte{192, 0, 2, 1})
+					}
+				}
+			})
+		}
+		balance(l.Agent("client-1"), l.Agents()[:2]...)
+		assert.NoError(l.t, l.join(l.Client("client-1", nomad.WithHeader("X-Proxy-Key", "secret")), l.urls(), fresh))
+	})
+}
+
+// Only an empty server's fellow members have to be asked.
+func TestJoinClusterWithOneOpenPort(t *testing.T) {
+	inLab(t, "from the new server", func(l lab) {
+		fresh := l.empty("fresh")
+		stranger := l.AddServer("eu", nomadtest.Region("eu"), nomadtest.Unjoined(), nomadtest.Expect(1))
+		assert.NoError(l.t, l.join(stranger.Client(), only(l.old), l.old))
+		assert.NoError(l.t, l.join(fresh.Client(), only(l.old), l.old))
 	})
 }

@@ -1,6 +1,7 @@
 package maintain_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -386,5 +387,76 @@ func TestRemoveVoterThatLeaderDoesNotList(t *testing.T) {
 		})
 		err := maintain.Remove(t.Context(), cluster.Client("server-2"), dead.Name, urls(cluster))
 		assert.ErrorContains(t, err, "nomad operator raft remove-peer -peer-id="+dead.ID())
+	})
+}
+
+func TestRemoveRefuses(t *testing.T) {
+	const replaced = "has been replaced by"
+	// heirAt makes a server claim the gossip address of the dead one in its own list of members.
+	heirAt := func(c *nomadtest.Cluster, dead nomad.Member) *nomadtest.Agent {
+		heir := c.AddServer("heir", nomadtest.Unjoined(), nomadtest.Expect(3))
+		editMembers(heir, func(members *nomad.Members) { members.Members[0].Port = dead.Port })
+		return heir
+	}
+	for name, test := range map[string]struct {
+		// change returns the agent that responds at the dead server's address, or nil.
+		change func(*nomadtest.Cluster, nomad.Member) *nomadtest.Agent
+		reason string
+	}{
+		"a replacement that has not joined runs at its address": {heirAt, replaced + " a server that is running at its address"},
+		"a replacement is a member, and another agent has the address": {func(c *nomadtest.Cluster, dead nomad.Member) *nomadtest.Agent {
+			c.AddServer("heir").SetTag("id", dead.ID())
+			return c.Agent("server-2")
+		}, replaced + " heir.global"},
+		"something fails at its address": {func(c *nomadtest.Cluster, _ nomad.Member) *nomadtest.Agent {
+			broken := c.AddClientAgent("broken")
+			broken.Inject(nomadtest.Status(500, "broken"))
+			return broken
+		}, "cannot tell whether server-5.global has stopped"},
+		"the leader cannot be reached": {func(c *nomadtest.Cluster, _ nomad.Member) *nomadtest.Agent {
+			c.Agent("server-1").Inject(nomadtest.Reset())
+			return nil
+		}, "the leader server-1.global cannot be reached at its own address"},
+		"another server takes over the leader's address": {func(c *nomadtest.Cluster, _ nomad.Member) *nomadtest.Agent {
+			c.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if !r.URL.Query().Has("stale") { // This request follows the look.
+					editMembers(c.Agent("server-1"), func(members *nomad.Members) { members.ServerName = "server-3" })
+				}
+				next(w, r)
+			}, nomadtest.On("/v1/status/leader"))
+			return nil
+		}, "another agent than server-1.global responds at "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster, dead := withDeadServer(t)
+				atAddress := cmp.Or(test.change(cluster, dead), cluster.Agent(dead.Name))
+				addresses := survey.WithAddress(func(m nomad.Member) string {
+					if m.Name == dead.Name {
+						return atAddress.URL()
+					}
+					return cluster.URL(m.Name)
+				})
+				assert.ErrorContains(t, maintain.Remove(t.Context(), cluster.Client("server-2"), dead.Name, addresses), test.reason)
+				assert.Empty(t, receivers(cluster, forceLeave))
+			})
+		})
+	}
+}
+
+// A prune at a follower would remove the replacement from Raft.
+func TestRemoveServerThatIsReplacedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, dead := withDeadServer(t)
+		leader := cluster.Agent("server-1")
+		cluster.Agent("server-2").Inject(testkit.KeepMember(dead))
+		leader.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			next(w, r)
+			editMembers(leader, func(members *nomad.Members) {
+				members.Members = append(members.Members, nomad.Member{Name: "heir.global", Status: nomad.StatusAlive, Tags: dead.Tags})
+			})
+		}, nomadtest.On("/v1/status/peers"), nomadtest.Times(1))
+		assert.ErrorContains(t, maintain.Remove(t.Context(), leader.Client(), dead.Name, urls(cluster)), "has been replaced by heir.global")
+		assert.Equal(t, []string{"server-1"}, receivers(cluster, forceLeave))
 	})
 }

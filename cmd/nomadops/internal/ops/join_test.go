@@ -157,7 +157,10 @@ func TestJoinWithoutToken(t *testing.T) {
 		assert.Zero(t, got.code, got.out+got.log)
 		matches(t, got.out, `^all servers have joined, and there is a leader$`)
 
-		cluster.Agent("server-1").Inject(nomadtest.Status(403, "<html>a proxy</html>"), nomadtest.On("members"))
+		cluster.Agent("server-1").Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			cluster.Agent("server-1").Inject(nomadtest.Status(403, "<html>a proxy</html>"), nomadtest.On("members"))
+			next(w, r)
+		}, nomadtest.On("join"))
 		got = joinUnasked(t, cluster.Agent("server-1"), address)
 		assert.Equal(t, 2, got.code)
 		matches(t, got.log, `the join with `+address+` was made, but cannot be confirmed: `)
