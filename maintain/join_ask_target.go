@@ -92,7 +92,7 @@ func (r *round) askTarget(ctx context.Context, server *targetServer, addresses [
 	case len(server.ips) == 0:
 		server.unasked = errors.New("this machine cannot resolve its name")
 	case len(server.sides) == 0:
-		server.unasked = cmp.Or(append(errs, errNoAddress)...)
+		server.unasked = cmp.Or(cmp.Or(errs...), errNoAddress)
 	}
 }
 

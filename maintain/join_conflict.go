@@ -159,11 +159,13 @@ func (r *round) checkTarget(server *targetServer) error {
 // checkIdentity returns an ErrConflict if a server has the address or the ID of a member with another name.
 func (r *round) checkIdentity(server nomad.Member) error {
 	hasID := func(m nomad.Member) bool { return m.Name != server.Name && m.ID() != "" && m.ID() == server.ID() }
-	if other, ok := r.findInPools(hasID); ok && other.Status == nomad.StatusAlive {
+	other, ok := r.findInPools(hasID)
+	if ok && other.Status == nomad.StatusAlive {
 		return refuse(nomad.ErrConflict, "%s has the ID of the running server %s, as from a cloned image, so only one of them can vote; "+
-			"stop the new one, remove it if it has joined, and start it again with an empty data directory",
+			"stop the new one, and start it again with an empty data directory",
 			show.Line(server.Name), show.Line(other.Name))
-	} else if ok {
+	}
+	if ok {
 		return takesPlaceOf(server.Name, "ID", other)
 	}
 	hasAddress := func(m nomad.Member) bool {

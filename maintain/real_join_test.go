@@ -5,6 +5,7 @@ package maintain_test
 import (
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -125,6 +126,13 @@ func TestSlowJoinRefusesClone(t *testing.T) {
 		if !c.isSecured {
 			c.requireVoters(leader, 3)
 		}
+
+		t.Log("the advice of the error is followed")
+		clone.Kill()
+		require.NoError(t, os.RemoveAll(clone.DataDir()))
+		require.NoError(t, clone.Start())
+		require.NoError(t, maintain.Join(within(t, time.Minute), c.client(leader), []string{clone.Name + ".global/" + clone.SerfAddr()}, c.logging()))
+		c.requireVoters(leader, 4)
 	})
 }
 
