@@ -72,8 +72,13 @@ func TestOnRealServersJoinMergesNothing(t *testing.T) {
 		ownPort := survey.WithPort(realcluster.HTTPPort)
 
 		balanced, _ := c.balancer(old[0], stranger, old[1])
+		assert.ErrorIs(t, maintain.Join(within(t, time.Minute), balanced, serfAddrs(stranger), ownPort), nomad.ErrConflict)
+		// With ACLs the stranger has no name, so a member can make this join without noticing it.
+		if err := maintain.Join(within(t, time.Minute), balanced, serfAddrs(old[2]), ownPort); err != nil || !c.isSecured {
+			assert.ErrorIs(t, err, nomad.ErrConflict)
+		}
+		require.Len(t, c.names(old[0]), 3)
 		for _, target := range []*realcluster.Agent{stranger, old[2]} {
-			assert.ErrorIs(t, maintain.Join(within(t, time.Minute), balanced, serfAddrs(target), ownPort), nomad.ErrConflict)
 			assert.ErrorIs(t, maintain.Join(within(t, time.Minute), balanced, serfAddrs(target), closedPort), survey.ErrNotChecked)
 		}
 		nodeFirst := c.client(node, nomad.WithAddresses(node.URL(), stranger.URL()))
@@ -131,7 +136,9 @@ func TestSlowJoinRefusesClone(t *testing.T) {
 		clone.Kill()
 		require.NoError(t, os.RemoveAll(clone.DataDir()))
 		require.NoError(t, clone.Start())
-		require.NoError(t, maintain.Join(within(t, time.Minute), c.client(leader), []string{clone.Name + ".global/" + clone.SerfAddr()}, c.logging()))
+		// Gossip lists a clone that has joined with its former ID for a while.
+		client, named := c.client(leader), []string{clone.Name + ".global/" + clone.SerfAddr()}
+		require.Eventually(t, func() bool { return maintain.Join(within(t, 10*time.Second), client, named) == nil }, 2*time.Minute, time.Second)
 		c.requireVoters(leader, 4)
 	})
 }
