@@ -17,10 +17,10 @@ import (
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
-// agentBehind returns an agent whose responses name the given server.
+// agentBehind returns an agent whose responses name the given servers, which commas separate.
 func agentBehind(t *testing.T, server string) *recordingAgent {
 	return newRecordingAgent(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Server", server)
+		w.Header()["Server"] = strings.Split(server, ",")
 		io.WriteString(w, `{"EvalID":"1"}`)
 	})
 }
@@ -33,6 +33,7 @@ func TestWritesBehindNginx(t *testing.T) {
 		{"openresty/1.25.3.1", "PUT", "/v1/job/a/scale", "POST"},
 		{"nginx", "PUT", "/v1/var/a?cas=7", "POST"},
 		{"nginx", "PUT", "/v1/acl/token", "POST"},
+		{"Caddy,nginx/1.22.1", "PUT", "/v1/acl/token", "POST"},
 		{"nginx", "PUT", "/v1/node/a/drain", "POST"},
 		{"nginx", "PUT", "/v1/volume/host/create", "POST"},
 		{"nginx", "PUT", "/v1/job/a/plan", "PUT"},
