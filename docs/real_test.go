@@ -25,7 +25,7 @@ import (
 const (
 	listPolicy    = `node { policy = "read" }`
 	removePolicy  = `node { policy = "read" }` + "\n" + `agent { policy = "write" }`
-	restartPolicy = `node { policy = "read" }` + "\n" + `operator { policy = "read" }`
+	restartPolicy = `node { policy = "read" }` + "\n" + `operator { policy = "read" }` + "\n" + `agent { policy = "read" }`
 	deployPolicy  = `namespace "default" { capabilities = ["submit-job"] }`
 )
 
