@@ -418,3 +418,31 @@ func TestAddServerWithRemovedName(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, []string{cluster.Agent("server-1").RPCAddr(), cluster.Agent("server-2").RPCAddr(), added.RPCAddr()}, peers)
 }
+
+func TestAddServerInPlaceOfRemovedOne(t *testing.T) {
+	check := func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		client, old := cluster.Client("server-1"), cluster.Agent("server-3")
+		rebuild := func(name string) *nomadtest.Agent { return cluster.AddServer(name, nomadtest.InPlaceOf(old)) }
+		for _, name := range []string{"server-3", "renamed"} {
+			assert.Panics(t, func() { rebuild(name) }, "the old server is running")
+			old.Stop()
+			assert.Panics(t, func() { rebuild(name) }, "the old server is a member")
+			require.NoError(t, client.Agent.ForceLeave(t.Context(), old.MemberName(), nomad.RemoveFromMembers()))
+
+			rebuilt := rebuild(name)
+			assert.Panics(t, func() { rebuild("third") }, "the addresses are taken")
+			assert.Equal(t, []string{old.URL(), old.RPCAddr(), old.SerfAddr()}, []string{rebuilt.URL(), rebuilt.RPCAddr(), rebuilt.SerfAddr()})
+			assert.NotEqual(t, old.ServerID(), rebuilt.ServerID())
+			old.Start()
+			assert.False(t, old.Running())
+			members, err := old.Client().Agent.Members(t.Context())
+			require.NoError(t, err)
+			assert.Equal(t, name, members.ServerName)
+			assert.Len(t, members.Members, 3)
+			old = rebuilt
+		}
+	}
+	t.Run("on loopback", check)
+	t.Run("in memory", func(t *testing.T) { synctest.Test(t, check) })
+}
