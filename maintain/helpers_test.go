@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/surveyopts"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -22,6 +23,9 @@ import (
 func urls(cluster *nomadtest.Cluster) survey.Option {
 	return survey.WithAddress(func(m nomad.Member) string { return cluster.URL(m.Name) })
 }
+
+// sparse makes Join pause longer, which saves a test that waits for a deadline most of its requests.
+var sparse survey.Option = surveyopts.WithJoinProgress(4*time.Second, func(string) {})
 
 // within returns a context that ends after d.
 func within(t *testing.T, d time.Duration) context.Context {
@@ -73,6 +77,23 @@ func only(agents ...*nomadtest.Agent) survey.Option {
 		}
 		return ""
 	})
+}
+
+// listing returns a Client that has the addresses of some agents.
+func listing(agents ...*nomadtest.Agent) *nomad.Client {
+	var addresses []string
+	for _, agent := range agents {
+		addresses = append(addresses, agent.URL())
+	}
+	return agents[0].Client(nomad.WithAddresses(addresses...))
+}
+
+// afterJoin calls do once an agent has made its first join.
+func afterJoin(agent *nomadtest.Agent, do func()) {
+	agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		next(w, r)
+		do()
+	}, nomadtest.On("join"), nomadtest.Times(1))
 }
 
 // balance turns an agent into a load balancer that gives each request to the next running backend.

@@ -5,235 +5,160 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/survey"
 )
 
-// Join joins the servers at the given gossip addresses to the Client's, and waits until all of them are
-// alive members. It retries for a server that starts late, and it is safe to run it again.
+// Join joins the servers at the given gossip addresses to the Client's, and waits until they and the
+// servers that the Client lists are alive members. It is safe to run it again.
 //
-// The addresses have the forms that [nomad.Agent.Join] accepts. Give those that the servers advertise,
-// or names that this machine can resolve to them. Join succeeds only if every IPv4 address of a name,
-// or every IPv6 address, is a member, and so is every server that the Client lists.
+// Give the addresses that the servers advertise, or names that this machine resolves to them, in the
+// forms of [nomad.Agent.Join]. If the Client's servers have data, a listed address at which nothing
+// responds, such as that of a removed server, is ignored.
 //
-// The joins are made by the first of the Client's servers that has Raft peers, or else by the first
-// that responds. Behind a load balancer or a client agent, that server must be reachable at its own
-// HTTP address, or the error is a [survey.ErrNotChecked]. Servers with data are joined before empty
-// ones, which would otherwise form a second cluster.
+// A join cannot be undone, so Join first asks the servers over HTTP, and makes none unless:
 //
-// Before each join, Join asks all of these servers who they are. It fails with [nomad.ErrConflict] if
+//  1. No region has two separate clusters ([nomad.ErrConflict]). A new server with
+//     bootstrap_expect = 1 is already a cluster of its own.
+//  2. No running server has the address or the ID of a member with another name ([nomad.ErrConflict]),
+//     so [Remove] a dead member first. With ACLs, an empty server cannot tell its name, so if it has
+//     the dead member's, give its address as NAME.REGION/ADDRESS.
+//  3. Both servers have responded at their own HTTP addresses ([survey.ErrNotChecked]), unless they are
+//     in one gossip pool already.
+//  4. Empty servers, which bootstrap once they have met, are known not to replace a region that has
+//     data ([survey.ErrNotChecked]). In a first bootstrap, all servers must therefore respond.
 //
-//   - two of them are separate clusters with the same region name, because the data of one could
-//     replace the other's. A new server with bootstrap_expect = 1 is already a cluster of its own.
-//   - one has the address or the ID of a member with another name, because that costs a vote.
-//     [Remove] a dead member before another server takes its place. With ACLs, an empty server cannot
-//     tell its name, so if it has the dead member's, give its address as NAME.REGION/ADDRESS.
+// [survey.WithUncheckedServers] waives 3 and 4 for servers that cannot be asked. A server gets no
+// credentials unless it shows the cluster's peers. For one that is not a member, the function of
+// [survey.WithAddress] gets its gossip address, also as the Name unless the address begins with one.
 //
-// With ACLs, a server that has not joined cannot tell its ID or its fellow members either. Join then
-// reports a running member's ID only after the join, and misses that an empty server has joined another
-// cluster which has no quorum. A dead member's address is also reported only afterwards if the Client
-// lists none of the cluster's servers. Nothing here stops retry_join, Consul, or the gossip that goes
-// on at a dead member's address, from making a join.
+// With ACLs, a server tells its ID and its members only after its join. A cloned ID is then reported
+// afterwards, and so is a dead member's address if the Client lists only the new server. An empty server
+// that has joined another cluster without a quorum goes unnoticed.
 //
-// A server is asked at its HTTP address, and gets no credentials unless it shows the cluster's peers.
-// For one that is not a member, the function of [survey.WithAddress] is called with its gossip address
-// in Addr and Port, and also as its Name unless the address begins with a name. A server that cannot be
-// asked is joined only while no server is known to have data, and counts as empty once that has brought
-// no peers for 10 s. Otherwise Join waits for it, and the reason is a [survey.ErrNotChecked]. With
-// [survey.WithUncheckedServers], it is joined unasked.
+// Join fails at once if none of the Client's agents responds, and with [nomad.ErrJoinFailed] for another
+// gossip key. When the context ends, the error wraps the context's error and the last reason for waiting.
 //
-// It fails at once if none of the Client's agents responds, and with [nomad.ErrJoinFailed] if a server
-// has another gossip key. When the context ends, the error wraps the context's error and the last
-// reason for waiting.
-//
-// It uses the ACL capability node:read to list the members. Without it, as in a new cluster that has no
-// token yet, it cannot compare names and IDs, and waits until the servers are Raft peers. From Nomad 2.1
-// on it requires agent:write.
+// It requires the ACL capability node:read and, from Nomad 2.1 on, agent:write. A token that the
+// Client's servers refuse although they have a leader adds no Raft peer ([nomad.ErrPermissionDenied]).
+// Without a token, names and IDs are not compared, and Join waits until the servers are Raft peers.
 func Join(ctx context.Context, client *nomad.Client, addresses []string, opts ...survey.Option) error {
-	j, err := newJoiner(ctx, client, addresses, opts)
-	if err != nil {
-		return err
-	}
-	defer j.close()
-	ctx = nomad.FailFast(ctx) // Each attempt reports what is missing now.
-	waiting := reporter{onWait: j.settings.OnWait}
-	var last error
-	for {
-		found, err := j.attempt(ctx)
-		switch {
-		case err == nil && len(found) == 0:
-			return nil
-		case ctx.Err() != nil:
-			// The end of the context has cut this attempt short, so the previous one has the reasons.
-			return wait.Ended(ctx, cmp.Or[error](last, err, found))
-		case err != nil:
-			return err
-		}
-		last = found
-		waiting.report(last)
-		wait.Sleep(ctx, j.settings.JoinInterval)
-	}
-}
-
-// A joiner holds the arguments of Join, and what it has done so far.
-type joiner struct {
-	*asker
-	agents    []*nomad.Client // agents has a copy of the Client for each of its addresses.
-	addresses []string
-
-	// first is the maker of the first round in which it listed its members.
-	first *side
-
-	// histories has an entry for the address of each step that was considered.
-	histories map[string]*history
-}
-
-// A history records the joins that were tried for one server.
-type history struct {
-	joinedAt  time.Time // joinedAt is the time of the first join that succeeded.
-	failure   error     // failure says why the last join has failed.
-	hasFailed bool      // hasFailed is set once any join has failed.
-}
-
-func (h *history) isJoined() bool { return !h.joinedAt.IsZero() }
-
-func newJoiner(ctx context.Context, client *nomad.Client, addresses []string, opts []survey.Option) (*joiner, error) {
 	settings, err := readSettings("Join", client, opts)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	// Agent.Join checks its arguments first, and sends nothing if its context has ended. Until then, an
 	// address must not be looked up or shown, because it could contain a password.
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 	if _, err := client.Agent.Join(canceled, addresses...); errors.Is(err, nomad.ErrInvalidArgument) {
-		return nil, err
+		return err
 	}
 	// An agent would pass requests on to the Client's region, which it may not know yet.
 	if client, err = client.With(nomad.WithRegion("")); err != nil {
-		return nil, err
+		return err
 	}
-	j := &joiner{asker: newAsker(client, settings), histories: map[string]*history{}}
-	for _, address := range addresses {
-		j.addresses = append(j.addresses, strings.TrimSpace(address))
-	}
-	j.agents, err = reach.SplitByAddress(client)
-	return j, err
-}
-
-func (j *joiner) historyOf(address string) *history {
-	if j.histories[address] == nil {
-		j.histories[address] = new(history)
-	}
-	return j.histories[address]
-}
-
-// attempt asks all servers, looks for a conflict and makes one join, until each join that is safe has
-// been tried once. It returns what is still missing. The error is not nil if waiting would not help.
-func (j *joiner) attempt(ctx context.Context) (problems, error) {
-	tried := map[*history]bool{}
-	var r *round
+	o := &observer{client: client, settings: settings, anonymous: map[string]*nomad.Client{}, memories: map[string]*memory{}}
+	j := &joiner{observer: o, addresses: addresses, past: past{joins: map[string]joinResult{}}}
+	defer j.close()
+	ctx = nomad.FailFast(ctx) // Each attempt reports what is missing now.
+	waiting := reporter{onWait: settings.OnWait}
+	var last error
 	for {
-		var err error
-		r, err = j.askAll(ctx, r)
-		if joined := j.joinedAddresses(); err != nil && joined != nil {
-			err = fmt.Errorf("the join with %s was made, but cannot be confirmed: %w", strings.Join(joined, ", "), err)
+		missing, err := j.attempt(ctx)
+		switch {
+		case ctx.Err() != nil:
+			// The end of the context has cut this attempt short, so the previous one has the reasons.
+			missing = append(missing, errors.New("not all servers could be asked in time"))
+			return wait.Ended(ctx, cmp.Or[error](last, err, missing))
+		case err != nil || missing == nil:
+			return err
 		}
+		last = missing
+		waiting.report(last)
+		wait.Sleep(ctx, settings.JoinInterval)
+	}
+}
+
+// A joiner makes the joins that decide allows, and remembers their results.
+type joiner struct {
+	*observer
+	addresses []string
+	past      past
+}
+
+// attempt observes, decides and takes one step, until each step that is allowed has been tried once. It
+// returns what is still missing. The error is not nil if waiting would not help.
+func (j *joiner) attempt(ctx context.Context) (problems, error) {
+	j.past.tried = map[string]bool{}
+	for {
+		f, err := j.observe(ctx, j.addresses, j.past)
 		if err != nil {
-			return nil, err
+			return nil, j.explainUnconfirmed(err)
 		}
-		if err := r.findConflict(); err != nil {
-			return nil, problems{err}
+		d := decide(f)
+		if d.conflict != nil {
+			return nil, problems{d.conflict}
 		}
-		if r.isWarmingUp {
-			return problems{fmt.Errorf("%s does not accept the ACL token yet", r.maker.address)}, nil
+		if d.next == nil {
+			for _, address := range d.joined {
+				j.settings.OnJoinNote("joined " + address)
+			}
+			return d.missing, nil
 		}
-		steps := slices.DeleteFunc(r.safeSteps(), func(s step) bool { return tried[s.history] })
-		if len(steps) == 0 {
-			return r.findMissing(), nil
-		}
-		next := steps[0]
-		switch err := j.take(ctx, next); {
-		case err == nil:
-			tried[next.history] = true
-		case errors.Is(err, nomad.ErrServerOnly) && j.whyNotOneServer(next.maker.address) == nil:
-			j.setVerdict(next.maker.address, err) // The next round chooses another agent.
-		default:
+		if err := j.take(ctx, d.next, f.maker); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // take makes the join of a step, and records its result. It returns only errors that end Join.
-func (j *joiner) take(ctx context.Context, s step) error {
-	result, err := s.maker.client.Agent.Join(ctx, s.address)
-	if err == nil {
-		s.history.failure = nil
-		s.history.joinedAt = cmp.Or(s.history.joinedAt, time.Now())
+func (j *joiner) take(ctx context.Context, s *step, maker *answer) error {
+	result, err := s.from.client.Agent.Join(ctx, s.address)
+	if errors.Is(err, nomad.ErrServerOnly) && s.from.notOneServer == nil {
+		j.memories[s.from.address].notOneServer = err // The next observation chooses another agent.
+		return nil
+	}
+	record := j.past.joins[s.key]
+	response, isResponse := errors.AsType[*nomad.APIError](err)
+	switch {
+	case err == nil:
+		record.hasSucceeded = true
+		j.past.hasJoinedEmpties = j.past.hasJoinedEmpties || s.joinsEmpties
 		if result.Warning != "" {
 			j.settings.OnJoinNote(result.Warning)
 		}
-		return nil
-	}
-	response, ok := errors.AsType[*nomad.APIError](err)
-	switch {
-	case ok && errors.Is(err, nomad.ErrJoinFailed):
-		err = joinFailure(response, s.address)
-	case !s.isReversed:
+	case isResponse && errors.Is(err, nomad.ErrJoinFailed):
+		if err = joinFailure(response, s.address); errors.Is(err, errWrongKey) {
+			return problems{problemAt(s.label, err)}
+		}
+	case s.from == maker:
 		return err
+	case s.leaving != "" && errors.Is(err, nomad.ErrPermissionDenied) && !record.hasForcedLeave:
+		// From Nomad 2.1 on, a join needs a token, which an empty server does not know. A running
+		// server refutes a forced leave, which makes it alive just as its own join would.
+		if err := maker.client.Agent.ForceLeave(ctx, s.leaving); err != nil {
+			return err
+		}
+		record.hasForcedLeave = true
 	}
-	if errors.Is(err, errWrongKey) {
-		return problems{problemAt(s.label, err)}
-	}
-	s.history.failure = err
-	s.history.hasFailed = true
+	record.failure = err
+	j.past.joins[s.key] = record
+	j.past.tried[s.key] = true
 	return nil
 }
 
-// joinedAddresses returns the sorted addresses for which a join has succeeded.
-func (j *joiner) joinedAddresses() []string {
-	var joined []string
-	for address, h := range j.histories {
-		if h.isJoined() {
-			joined = append(joined, show.Line(address))
-		}
+// explainUnconfirmed adds the joins that have been made to the error of an observation.
+func (j *joiner) explainUnconfirmed(err error) error {
+	joined := slices.DeleteFunc(slices.Sorted(maps.Keys(j.past.joins)), func(key string) bool { return !j.past.joins[key].hasSucceeded })
+	if len(joined) == 0 {
+		return err
 	}
-	slices.Sort(joined)
-	return joined
-}
-
-// problemAt returns the error for a server that could not be joined at an address.
-func problemAt(address string, err error) error {
-	return fmt.Errorf("%s: %w%s", show.Line(address), err, show.WrongPort(address, show.GossipPort))
-}
-
-// errWrongKey is the kind of error for a wrong gossip key or gossip port, which no retry can fix.
-var errWrongKey = fmt.Errorf("%w: wrong gossip key", nomad.ErrJoinFailed)
-
-// wrongKeyPhrases identifies Serf's messages about a wrong gossip key. A single word would not do,
-// because a message can also contain a host name such as s4.crypto.internal.
-var wrongKeyPhrases = []string{"is encrypted", "not encrypted", "encryption version", "could decrypt", "cannot decrypt", "to decrypt"}
-
-// joinFailure explains a message of Serf, which has the form
-// "1 error occurred: * failed to join ADDRESS: REASON".
-func joinFailure(response *nomad.APIError, address string) error {
-	_, item, _ := strings.Cut(response.Message, "* ")
-	reason := strings.TrimSpace(strings.TrimPrefix(cmp.Or(item, response.Message), "failed to join "+address+": "))
-	has := func(phrase string) bool { return strings.Contains(strings.ToLower(reason), phrase) }
-	switch {
-	case has("remote state is not encrypted"):
-		// Serf gives this message for any unencrypted response, even one from the HTTP port.
-		return refuse(errWrongKey, "the server has a different gossip key, or this is not its gossip port; "+
-			"check server.encrypt and the port: %s", reason)
-	case slices.ContainsFunc(wrongKeyPhrases, has):
-		return refuse(errWrongKey, "the server has a different gossip key; check server.encrypt: %s", reason)
-	}
-	return refuse(nomad.ErrJoinFailed, "%s", reason)
+	return fmt.Errorf("the join with %s was made, but cannot be confirmed: %w", show.Line(strings.Join(joined, ", ")), err)
 }

@@ -1,6 +1,7 @@
 package maintain
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
@@ -17,225 +19,200 @@ import (
 	"github.com/nomad-go/nomad/survey"
 )
 
-// An asker asks one HTTP address at a time about its cluster. It is safe for concurrent use.
-type asker struct {
+// An observer collects the facts for Join, and changes nothing in the cluster.
+type observer struct {
 	client   *nomad.Client
 	settings surveyopts.Settings
 
 	mu        sync.Mutex
 	anonymous map[string]*nomad.Client // anonymous has a client without credentials for each region.
-
-	// verdicts says for each address that was probed why it is not that of one server, and holds nil if
-	// it is. A verdict is final, because repeated probes would sooner or later miss a load balancer.
-	verdicts map[string]error
+	memories  map[string]*memory
 }
 
-func newAsker(client *nomad.Client, settings surveyopts.Settings) *asker {
-	return &asker{client: client, settings: settings, anonymous: map[string]*nomad.Client{}, verdicts: map[string]error{}}
-}
-
-func (a *asker) close() {
-	for _, client := range a.anonymous {
+func (o *observer) close() {
+	for _, client := range o.anonymous {
 		client.Close()
 	}
 }
 
-var errSeveralServers = errors.New("several servers respond there")
+// A memory holds what is known about an HTTP address.
+type memory struct {
+	// answer is that of the present observation once done is closed. done is nil until the address is
+	// asked. A mutex in its place would stop the clock of a test that uses package testing/synctest.
+	answer *answer
+	done   chan struct{}
 
-// whyNotOneServer returns an error if an address is known to be that of a load balancer or a client agent.
-func (a *asker) whyNotOneServer(address string) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.verdicts[address]
+	isSilent     bool
+	isProbed     bool
+	notOneServer error // notOneServer is final, because some probe would eventually miss a load balancer.
+	seen         map[string]*answer
 }
 
-func (a *asker) setVerdict(address string, verdict error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.verdicts[address] = verdict
+// once returns the result of ask, or that of an earlier question at the same address.
+func (o *observer) once(address string, ask func(*memory) *answer) *answer {
+	o.mu.Lock()
+	known := cmp.Or(o.memories[address], &memory{isSilent: true, seen: map[string]*answer{}})
+	o.memories[address] = known
+	isFirst := known.done == nil
+	if isFirst {
+		known.done = make(chan struct{})
+	}
+	o.mu.Unlock()
+	if isFirst {
+		known.answer = ask(known)
+		close(known.done)
+	}
+	<-known.done
+	return known.answer
 }
 
-// askListed asks an address of the Client.
-func (a *asker) askListed(ctx context.Context, agent *nomad.Client) *side {
-	s := a.ask(ctx, agent)
-	if name := reach.ServerNameOffered(s.err); name != "" {
-		// The Client lists servers of several regions, and can expect only one name.
-		if renamed, err := agent.With(nomad.WithServerName(name)); err == nil {
-			s = a.ask(ctx, renamed)
-		}
-	}
-	if s.members == nil && s.host() != "" {
-		s.ips, _ = reach.HostAddresses(ctx, s.host()) // Without them, the agent is matched to no member.
-	}
-	if s.members == nil && s.isEmpty() && a.whyNotOneServer(s.address) == nil {
-		// Empty servers that refuse the token all look the same, so the next round has to probe again.
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		delete(a.verdicts, s.address)
-	}
-	return s
-}
-
-// askAnonymously asks an address without credentials, and adds them only if isTrusted accepts what it
-// has said. region selects the name to expect in one of Nomad's own certificates, and can be empty.
-func (a *asker) askAnonymously(ctx context.Context, address, region string, isTrusted func(*side) bool) *side {
-	anonymous, err := a.anonymousClient(address, region)
-	if err != nil {
-		return &side{address: address, err: err}
-	}
-	s := a.ask(ctx, anonymous)
-	if name := reach.ServerNameOffered(s.err); name != "" && region == "" {
-		// The server is in another region, as it is when two regions are federated.
-		if other := strings.TrimSuffix(strings.TrimPrefix(name, "server."), ".nomad"); other != "" {
-			return a.askAnonymously(ctx, address, other, isTrusted)
-		}
-	}
-	if response, ok := errors.AsType[*nomad.APIError](s.err); ok && response.StatusCode < 500 {
-		s.err = fmt.Errorf("the response is not from a Nomad agent (status %d)", response.StatusCode)
-	}
-	if s.err != nil || !isTrusted(s) {
-		return s
-	}
-	s.client, s.err = survey.Direct(a.client, address, nomad.RoleServer, region)
-	if s.err == nil && s.members == nil {
-		a.askMembers(ctx, s)
-	}
-	return s
-}
-
-func (a *asker) anonymousClient(address, region string) (*nomad.Client, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.anonymous[region] == nil {
-		client, err := reach.NewVerifier(a.client, nomad.RoleServer, region, nomad.WithRetries(0))
+// clientFor returns a client for an address. region selects the name to expect in one of Nomad's own
+// certificates, and can be empty.
+func (o *observer) clientFor(address, region string, isAnonymous bool) (*nomad.Client, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case !isAnonymous && region == "":
+		return o.client.With(nomad.WithAddress(address))
+	case !isAnonymous:
+		return survey.Direct(o.client, address, nomad.RoleServer, region)
+	case o.anonymous[region] == nil:
+		client, err := reach.NewVerifier(o.client, nomad.RoleServer, region, nomad.WithRetries(0))
 		if err != nil {
 			return nil, err
 		}
-		a.anonymous[region] = client
+		o.anonymous[region] = client
 	}
-	return a.anonymous[region].With(nomad.WithAddress(address))
+	return o.anonymous[region].With(nomad.WithAddress(address))
 }
 
-// maxRegions limits how many regions of one side are asked about.
-const maxRegions = 1000
-
-// ask asks the agent of a client for its members, its regions and its Raft peers. Only the
-// members need a token, and nothing needs a leader.
-func (a *asker) ask(ctx context.Context, agent *nomad.Client) *side {
-	s := &side{address: agent.Address(), client: agent, peers: map[string][]string{}, peersErr: map[string]error{}}
-	a.askMembers(ctx, s)
-	if s.membersErr != nil && !errors.As(s.membersErr, new(*nomad.APIError)) {
-		s.err = s.membersErr
-		return s
-	}
-	s.err = a.get(ctx, s, "/v1/regions", nil, &s.regions)
-	if s.err == nil && (len(s.regions) == 0 || len(s.regions) > maxRegions) {
-		s.err = refuse(nomad.ErrInvalidResponse, "it lists %d regions", len(s.regions))
-	}
-	if s.err != nil {
-		return s
-	}
-	err := a.get(ctx, s, "/v1/status/peers", url.Values{"stale": {"true"}}, &s.ownPeers)
-	if len(s.regions) == 1 {
-		s.setPeers(s.regions[0], s.ownPeers, err)
-	}
-	a.findResponders(ctx, s)
-	if s.err == nil && s.members == nil && !s.isEmpty() {
-		s.err = a.askLeader(ctx, s)
-	}
-	return s
+// askOptions says how to ask an address.
+type askOptions struct {
+	region      string
+	patience    time.Duration // patience limits the wait for the first response.
+	isListed    bool
+	isAnonymous bool
 }
 
-func (a *asker) askLeader(ctx context.Context, s *side) error {
-	return a.get(ctx, s, "/v1/status/leader", url.Values{"stale": {"true"}}, &s.leader)
+// ask asks an agent for its members, its regions, its Raft peers and its leader. Only the members need a
+// token, and nothing needs a leader.
+func (o *observer) ask(ctx context.Context, address string, known *memory, opts askOptions) *answer {
+	a := &answer{address: address, region: opts.region, regionPeers: map[string][]string{}}
+	if a.client, a.err = o.clientFor(address, opts.region, opts.isAnonymous); a.err != nil {
+		return a
+	}
+	a.askMembers(ctx, opts.patience)
+	offered := strings.TrimSuffix(strings.TrimPrefix(reach.ServerNameOffered(a.refusal), "server."), ".nomad")
+	if offered != "" && opts.region == "" {
+		opts.region = offered // The Client expects the certificates of another region.
+		return o.ask(ctx, address, known, opts)
+	}
+	known.isSilent = known.isSilent && reach.IsSilence(a.refusal)
+	a.err = o.askRaft(ctx, a)
+	// Servers can appear behind the Client's addresses, and empty ones without a name all look the same.
+	if a.err == nil && (opts.isListed || !known.isProbed) {
+		a.err = o.findResponders(ctx, a, known, opts.isListed || a.members != nil)
+		known.isProbed = a.err == nil && (a.members != nil || !a.isEmpty())
+	}
+	a.isSilent = known.isSilent
+	a.notOneServer = known.notOneServer
+	return a
 }
 
-func (a *asker) askMembers(ctx context.Context, s *side) {
-	ctx, cancel := context.WithTimeout(ctx, a.settings.Timeout)
+func (a *answer) askMembers(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	s.members, s.membersErr = s.client.Agent.Members(ctx)
+	a.members, a.refusal = a.client.Agent.Members(ctx)
 }
 
-func (a *asker) get(ctx context.Context, s *side, path string, query url.Values, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, a.settings.Timeout)
+// askRaft completes an answer whose members have been listed or refused.
+func (o *observer) askRaft(ctx context.Context, a *answer) error {
+	if a.refusal != nil && !errors.As(a.refusal, new(*nomad.APIError)) {
+		return a.refusal
+	}
+	if err := o.get(ctx, a, "/v1/regions", nil, &a.regions); err != nil {
+		return err
+	}
+	const maxRegions = 1000
+	if len(a.regions) == 0 || len(a.regions) > maxRegions {
+		return refuse(nomad.ErrInvalidResponse, "it lists %d regions", len(a.regions))
+	}
+	stale := url.Values{"stale": {"true"}}
+	if err := o.get(ctx, a, "/v1/status/peers", stale, &a.peers); err != nil {
+		return refuse(err, "it has not listed the Raft peers: %s", reach.Reason(err))
+	}
+	if own := a.ownRegions(); len(own) == 1 {
+		a.regionPeers[own[0]] = a.peers
+	}
+	if a.isEmpty() {
+		return nil
+	}
+	return o.get(ctx, a, "/v1/status/leader", stale, &a.leader)
+}
+
+func (o *observer) get(ctx context.Context, a *answer, path string, query url.Values, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, o.settings.Timeout)
 	defer cancel()
-	_, err := s.client.Do(ctx, &nomad.Request{Path: path, Query: query}, out)
+	_, err := a.client.Do(ctx, &nomad.Request{Path: path, Query: query}, out)
 	return err
 }
 
-func (s *side) setPeers(region string, peers []string, err error) {
-	if err != nil {
-		s.peersErr[region] = err
-	} else {
-		s.peers[region] = peers
-	}
-}
+var errSeveralServers = errors.New("several servers respond there")
 
-// askPeers asks a side for the Raft peers of some of its regions.
-func (a *asker) askPeers(ctx context.Context, s *side, regions []string) {
-	peers := make([][]string, len(regions))
-	errs := make([]error, len(regions))
-	wait.Concurrently(len(regions), survey.DefaultConcurrency, func(i int) {
-		errs[i] = a.get(ctx, s, "/v1/status/peers", url.Values{"stale": {"true"}, "region": {regions[i]}}, &peers[i])
-	})
-	for i, region := range regions {
-		s.setPeers(region, peers[i], errs[i])
+// findResponders probes an address, and records which servers respond there. It has several only if the
+// same two show twice in a row, because a new follower passes through several states.
+func (o *observer) findResponders(ctx context.Context, a *answer, known *memory, asksName bool) error {
+	delete(known.seen, failedProbe)
+	found := o.probe(ctx, a.client, asksName)
+	maps.Copy(known.seen, found)
+	if len(found) == 1 && found[failedProbe] != nil {
+		return refuse(nomad.ErrUnavailable, "%s has not responded on a new connection", a.address)
 	}
-}
-
-// findResponders sets the responders of a side, and the verdict on its address.
-func (a *asker) findResponders(ctx context.Context, s *side) {
-	a.mu.Lock()
-	verdict, isProbed := a.verdicts[s.address]
-	a.mu.Unlock()
-	found := map[string]*nomad.Members{"": s.members}
-	if !isProbed {
-		if found = a.probe(ctx, s.client); len(found) > 1 {
-			// One server can seem to be two if it gets its peers or the token during the probes.
-			found = a.probe(ctx, s.client)
-		}
-		if len(found) == 0 || ctx.Err() != nil {
-			s.err = refuse(nomad.ErrUnavailable, "%s has not responded on a new connection", s.address)
-			return
-		}
+	if len(found) > 1 {
+		again := o.probe(ctx, a.client, asksName)
+		maps.Copy(known.seen, again)
+		maps.DeleteFunc(found, func(key string, _ *answer) bool { return again[key] == nil })
 		if len(found) > 1 {
-			verdict = errSeveralServers
-		}
-		a.setVerdict(s.address, verdict)
-	} else if verdict == errSeveralServers {
-		found = a.probe(ctx, s.client)
-	}
-	for _, key := range slices.Sorted(maps.Keys(found)) {
-		if found[key] != nil {
-			s.responders = append(s.responders, found[key])
+			known.notOneServer = errSeveralServers
 		}
 	}
+	for _, key := range slices.Sorted(maps.Keys(known.seen)) {
+		a.seen = append(a.seen, known.seen[key])
+	}
+	return nil
 }
 
-// probe returns an entry for each server that responds to one of several concurrent probes. Servers that
-// do not list their members have nil, and are told apart by their Raft peers.
-func (a *asker) probe(ctx context.Context, client *nomad.Client) map[string]*nomad.Members {
-	ctx, cancel := context.WithTimeout(ctx, a.settings.Timeout)
+// failedProbe is the key of the probes that have failed.
+const failedProbe = ""
+
+// probe asks an address on several new connections. Servers differ by their names, or else by their
+// peers, and all failed probes together count as one more server.
+func (o *observer) probe(ctx context.Context, agent *nomad.Client, asksName bool) map[string]*answer {
+	ctx, cancel := context.WithTimeout(ctx, o.settings.Timeout)
 	defer cancel()
-	var mu sync.Mutex
-	found := map[string]*nomad.Members{}
-	add := func(key string, members *nomad.Members) {
-		mu.Lock()
-		defer mu.Unlock()
-		found[key] = members
+	keys := make([]string, reach.BalancerProbes)
+	seen := make([]answer, reach.BalancerProbes)
+	wait.Concurrently(len(keys), len(keys), func(i int) { keys[i] = seen[i].probe(ctx, agent, asksName) })
+	found := map[string]*answer{}
+	for i, key := range keys {
+		found[key] = &seen[i]
 	}
-	wait.Concurrently(reach.BalancerProbes, reach.BalancerProbes, func(int) {
-		var members nomad.Members
-		err := reach.Probe(ctx, client, "/v1/agent/members", nomad.DefaultMaxResponseSize, &members)
-		if err == nil {
-			self, _ := responder(&members)
-			add(fmt.Sprint(reach.ResponderName(&members), self.SerfAddr()), &members)
-			return
-		}
-		var peers []string
-		if errors.Is(err, reach.ErrStatus) && reach.Probe(ctx, client, "/v1/status/peers?stale=true", nomad.DefaultMaxResponseSize, &peers) == nil {
-			add(fmt.Sprint(peers), nil)
-		}
-	})
 	return found
+}
+
+// probe sets the members, or else the peers, or else the error, and returns a key for the server.
+func (a *answer) probe(ctx context.Context, agent *nomad.Client, asksName bool) string {
+	if agent, a.err = agent.With(nomad.WithRetries(0)); a.err == nil && asksName {
+		a.err = reach.Probe(ctx, agent, "/v1/agent/members", nomad.DefaultMaxResponseSize, &a.members)
+	}
+	if self, ok := a.self(); ok {
+		return fmt.Sprint(self.Name, self.SerfAddr())
+	}
+	if a.err == nil || errors.Is(a.err, reach.ErrStatus) {
+		a.err = reach.Probe(ctx, agent, "/v1/status/peers?stale=true", nomad.DefaultMaxResponseSize, &a.peers)
+	}
+	if a.err != nil {
+		return failedProbe
+	}
+	return fmt.Sprint(a.peers)
 }

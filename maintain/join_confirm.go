@@ -4,74 +4,86 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
+	"net/netip"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/reach"
+	"github.com/nomad-go/nomad/internal/show"
 )
 
-// isDone reports whether a server is in the maker's pool. A successful join does not prove that, because
-// the pool rejects a server whose name is taken. Nor does the maker's list alone, because gossip lists a
-// dead server as alive for a while.
-func (r *round) isDone(server *targetServer) bool {
-	if server.checkMember(r.maker) != nil {
-		return false
-	}
-	self, _ := r.maker.self()
-	return server.isJoined() || slices.ContainsFunc(server.sides, func(s *side) bool { return s.listsAsAlive(self) })
-}
-
-// findMissing returns a problem for each target, and each server that the Client lists, that is not in
-// the maker's pool.
-func (r *round) findMissing() problems {
-	var found problems
-	for _, t := range r.targets {
-		i := slices.IndexFunc(t.servers, func(s *targetServer) bool { return !r.isDone(s) })
-		if i < 0 {
-			r.settings.OnJoinNote("joined " + t.address)
+// findMissing returns a problem for each target, and each agent that the Client lists, that is not in the
+// maker's pool.
+func (f *facts) findMissing() (d decision) {
+	for _, t := range f.targets {
+		if f.isDone(t) {
+			d.joined = append(d.joined, t.joinAddress)
 			continue
 		}
-		server := t.servers[i]
-		why := server.failure
-		if !server.isJoined() {
-			why = cmp.Or(r.whyNotJoin(server), why)
+		why := f.joins[t.joinAddress].failure
+		if !f.isJoined(t) {
+			why = cmp.Or(f.whyNotJoin(t), why)
 		}
-		found = append(found, problemAt(t.address, cmp.Or(why, server.checkMember(r.maker))))
+		d.missing = append(d.missing, problemAt(t.given, cmp.Or(why, f.checkMember(t))))
 	}
-	if len(r.listed) == 1 {
-		return found // The maker was found there, and a load balancer can also have servers that are no targets.
-	}
-	for _, listed := range r.listed {
-		if err := r.checkInPool(listed); err != nil {
-			found = append(found, fmt.Errorf("%s: %w", listed.address, cmp.Or(r.historyOf(listed.address).failure, err)))
+	for _, a := range f.listed {
+		if err := f.checkListed(a); err != nil {
+			d.missing = append(d.missing, fmt.Errorf("%s: %w", a.address, cmp.Or(f.joins[a.address].failure, err)))
 		}
 	}
-	return found
+	return d
 }
 
-// checkInPool returns an error unless an agent of the Client is in the maker's gossip pool.
-func (r *round) checkInPool(s *side) error {
-	if s == r.maker {
-		return nil
+func (f *facts) isJoined(t *server) bool { return f.joins[t.joinAddress].hasSucceeded }
+
+// isDone reports whether a target is in the maker's pool. A successful join does not prove that, because
+// the pool rejects a server whose name is taken. Nor does the maker's list alone, because gossip lists a
+// dead server as alive for a while.
+func (f *facts) isDone(t *server) bool {
+	self, _ := f.maker.self()
+	return f.checkMember(t) == nil && (f.isJoined(t) || t.answer != nil && t.answer.listsAsAlive(self))
+}
+
+// checkMember returns an error unless the maker has a target as a member. A server that advertises another
+// address looks the same as one that the pool has rejected, so both are an error.
+func (f *facts) checkMember(t *server) error {
+	if len(t.ips) == 0 {
+		return errors.New("cannot tell whether the server is a member, because this machine cannot resolve its name; give its IP address")
 	}
-	if s.err != nil {
-		// A member that is down cannot be asked, but it is no obstacle to a join of others.
-		_, isDown := r.maker.find(func(m nomad.Member) bool {
-			return m.Status != nomad.StatusAlive && slices.Contains(s.ips, m.Addr.Unmap())
-		})
-		if isDown || reach.IsFromClientAgent(s.err) {
+	if f.maker.members == nil {
+		if f.maker.hasPeer(func(peer netip.AddrPort) bool { return t.hasIP(peer.Addr()) }) {
 			return nil
 		}
-		return errors.New("cannot tell whether it is a member: " + reach.Reason(s.err))
+		return fmt.Errorf("the join was made, but the server is not a Raft peer yet, and the members cannot be listed: %w", f.maker.refusal)
 	}
-	isPeerOfMaker := func(m nomad.Member) bool { return slices.ContainsFunc(r.maker.allPeers(), m.IsLeader) }
-	self, isKnown := s.self()
-	if isKnown && r.maker.members != nil {
-		if r.maker.listsAsAlive(self) {
-			return nil
-		}
-	} else if _, listsPeer := s.find(isPeerOfMaker); listsPeer || s.sharesPeer(r.maker) {
+	if _, ok := t.listedBy(f.maker, nomad.StatusAlive); ok {
 		return nil
 	}
-	return errors.New("it is not in the same gossip pool as the server that has made the join; add its gossip address to those to join")
+	if t.joinAddress != t.given {
+		return fmt.Errorf("its address %s is not that of an alive member", t.ips[0])
+	}
+	if member, ok := findMember(f.maker.members, t.isAt); ok {
+		return fmt.Errorf("this is the address of %s, whose status is %s", show.Line(member.Name), show.Line(string(member.Status)))
+	}
+	return errors.New("the server responds, but no member has this address; if it advertises another one, give that; " +
+		"otherwise check whether another server, even a dead one, has the same name")
+}
+
+// checkListed returns an error unless an agent of the Client is in the maker's pool. DNS records and load
+// balancers can also have servers that are to be joined later, and a silent address can be a removed server's.
+func (f *facts) checkListed(a *answer) error {
+	isExempt := a.isRecord || a.isBalanced() || a.isSilent && !f.maker.isEmpty() || reach.IsFromClientAgent(a.err)
+	if a == f.maker || isExempt {
+		return nil
+	}
+	if a.err != nil {
+		return errors.New("cannot tell whether it is a member: " + reach.Reason(a.err))
+	}
+	isInPool := a.sharesPeer(f.maker)
+	if self, ok := a.self(); ok && f.maker.members != nil {
+		isInPool = f.maker.listsAsAlive(self)
+	}
+	if !isInPool {
+		return errors.New("it is not in the same gossip pool as the server that has made the join; add its gossip address to those to join")
+	}
+	return nil
 }

@@ -1,6 +1,8 @@
 package maintain
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -12,88 +14,17 @@ import (
 	"github.com/nomad-go/nomad/internal/show"
 )
 
-// findConflict returns an ErrConflict if joining the sides would cost data or a vote, or has done so.
-func (r *round) findConflict() error {
-	for i, a := range r.sides {
-		for _, b := range r.sides[i+1:] {
-			if err := checkOneCluster(a, b); err != nil {
-				return err
+// findSecondCluster returns an ErrConflict if two answers come from separate clusters of one region.
+func (f *facts) findSecondCluster() error {
+	for i, a := range f.answers {
+		for _, b := range f.answers[i+1:] {
+			if hasTakenPeersAddress(a, b) || hasTakenPeersAddress(b, a) {
+				return separateClusters(a, b, "that use the same Raft address", a.peers, b.peers)
 			}
-		}
-	}
-	for _, server := range r.servers {
-		if err := r.checkTarget(server); err != nil {
-			return err
-		}
-	}
-	if r.maker.members == nil {
-		return nil
-	}
-	// Other servers may have come with the targets, or have made a join themselves.
-	for m := range r.maker.members.All() {
-		isNew := m.Status == nomad.StatusAlive && !r.first.listsAsAlive(m)
-		if isNew || m.Name == reach.ResponderName(r.maker.members) {
-			if err := r.checkIdentity(m); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// checkOneCluster returns an ErrConflict if two sides are separate clusters with the same region name.
-func checkOneCluster(a, b *side) error {
-	if hasTakenPeersAddress(a, b) || hasTakenPeersAddress(b, a) {
-		return separateClusters(a, b, "that use the same Raft address", a.ownPeers, b.ownPeers)
-	}
-	for _, region := range slices.Sorted(maps.Keys(a.peers)) {
-		if len(a.peers[region]) > 0 && len(b.peers[region]) > 0 && !overlap(a.peers[region], b.peers[region]) {
-			return separateClusters(a, b, "of the region "+show.Message(region, 100), a.peers[region], b.peers[region])
-		}
-	}
-	return nil
-}
-
-// hasTakenPeersAddress reports whether one is a cluster of its own at the Raft address of a dead peer of
-// other. Both then have that peer. So does a server that has left a region which has shrunk to one server,
-// but it knows no leader and does not list that server.
-func hasTakenPeersAddress(one, other *side) bool {
-	if !mayBeSplit(one, other) || len(one.ownPeers) > 1 {
-		return false
-	}
-	peer := one.ownPeers[0]
-	host, _, _ := net.SplitHostPort(peer)
-	self, isKnown := one.self()
-	isThatPeer := one.leader == peer || reach.RaftAddress(self) == peer || !isKnown && one.host() == host
-	if other.leader != "" {
-		return isThatPeer && other.leader != peer
-	}
-	_, listsAnother := other.find(func(m nomad.Member) bool { return reach.RaftAddress(m) == peer && m.ID() != self.ID() })
-	return isThatPeer && listsAnother
-}
-
-func separateClusters(a, b *side, kind string, peersOfA, peersOfB []string) error {
-	list := func(peers []string) string { return "[" + show.Message(strings.Join(peers, " "), 300) + "]" }
-	return refuse(nomad.ErrConflict, "%s and %s are separate clusters %s, with the Raft peers %s and %s; "+
-		"they were not joined, because one could lose its data; stop a new server that has bootstrap_expect = 1, "+
-		"and start it again without that setting and with an empty data directory",
-		a.address, b.address, kind, list(peersOfA), list(peersOfB))
-}
-
-// findDoubt returns an error if a conflict with a server cannot be ruled out, because one of two sides
-// that know a region has not listed its peers.
-func (r *round) findDoubt(server *targetServer) error {
-	for _, own := range slices.Concat(server.sides, server.fellows) {
-		for _, other := range r.sides {
-			if own == other || own.sharesPeer(other) {
-				continue
-			}
-			for _, pair := range [][2]*side{{own, other}, {other, own}} {
-				a, b := pair[0], pair[1]
-				for _, region := range slices.Sorted(maps.Keys(a.peersErr)) {
-					if b.mayHaveDataIn(region) {
-						return fmt.Errorf("%s has not listed the Raft peers of the region %s: %w", a.address, show.Message(region, 100), a.peersErr[region])
-					}
+			for _, region := range slices.Sorted(maps.Keys(a.regionPeers)) {
+				ofA, ofB := a.regionPeers[region], b.regionPeers[region]
+				if len(ofA) > 0 && len(ofB) > 0 && !overlap(a.withLeader(ofA), b.withLeader(ofB)) {
+					return separateClusters(a, b, "of the region "+show.Message(region, 100), ofA, ofB)
 				}
 			}
 		}
@@ -101,81 +32,142 @@ func (r *round) findDoubt(server *targetServer) error {
 	return nil
 }
 
-// findInPools returns the first member of any side that satisfies match, and reports whether there is one.
-func (r *round) findInPools(match func(nomad.Member) bool) (nomad.Member, bool) {
-	for _, s := range r.sides {
-		if m, ok := s.find(func(m nomad.Member) bool { return match(m) && !r.mayBeOutdated(s, m) }); ok {
-			return m, true
-		}
+// withLeader adds the server's leader to peers, because a new follower shows the peers of the past while it
+// reads the log. A cluster of one is left as it is, because it can name the leader of another cluster.
+func (a *answer) withLeader(peers []string) []string {
+	if a.leader == "" || a.isOwnOnlyPeer() {
+		return peers
 	}
-	return nomad.Member{}, false
+	return append(slices.Clip(peers), a.leader)
 }
 
-// mayBeOutdated reports whether to ignore a side's entry for a member of another region, where the name may
-// have been removed. That region's own list decides if there is one. Otherwise the entry counts only while
-// it can still prevent a join.
-func (r *round) mayBeOutdated(s *side, m nomad.Member) bool {
-	if m.Region() == s.members.ServerRegion || !isDead(m) {
+// isOwnOnlyPeer reports whether a server is a cluster of one. Without its name, its IP address or its
+// leader tells.
+func (a *answer) isOwnOnlyPeer() bool {
+	if len(a.peers) != 1 {
 		return false
 	}
-	_, isReplaced := s.members.Replacement(m)
-	return isReplaced || slices.ContainsFunc(r.sides, func(other *side) bool {
-		self, ok := other.self()
-		return ok && self.Region() == m.Region() && s.listsAsAlive(self)
-	})
+	if self, ok := a.self(); ok {
+		return reach.RaftAddress(self) == a.peers[0]
+	}
+	host, _, _ := net.SplitHostPort(a.peers[0])
+	return hostOf(a.address) == host || a.leader == a.peers[0]
 }
 
-// checkTarget returns an ErrConflict if a server, or a fellow that would come with it, takes the place of
-// a member with another name.
-func (r *round) checkTarget(server *targetServer) error {
-	for _, fellow := range server.fellows {
-		self, _ := fellow.self()
-		if err := r.checkIdentity(self); err != nil {
+// hasTakenPeersAddress reports whether one is a cluster of its own at the Raft address of a dead peer of
+// other. Both then have that peer. So does a server that has left a region which has shrunk to one server,
+// but it knows no leader and does not list that server.
+func hasTakenPeersAddress(one, other *answer) bool {
+	if !one.isOwnOnlyPeer() || len(other.peers) < 2 || !overlap(one.peers, other.peers) {
+		return false
+	}
+	peer := one.peers[0]
+	if other.leader != "" {
+		return other.leader != peer
+	}
+	self, _ := one.self()
+	return other.lists(func(m nomad.Member) bool { return reach.RaftAddress(m) == peer && m.ID() != self.ID() })
+}
+
+func separateClusters(a, b *answer, kind string, peersOfA, peersOfB []string) error {
+	list := func(peers []string) string { return "[" + show.Message(strings.Join(peers, " "), 300) + "]" }
+	return refuse(nomad.ErrConflict, "%s and %s are separate clusters %s, with the Raft peers %s and %s; "+
+		"they were not joined, because one could lose its data; stop a new server that has bootstrap_expect = 1, "+
+		"and start it again without that setting and with an empty data directory",
+		a.address, b.address, kind, list(peersOfA), list(peersOfB))
+}
+
+// findTakenPlace returns an ErrConflict if a running server has the address or the ID of a member with
+// another name. The leader would then remove it from Raft.
+func (f *facts) findTakenPlace() error {
+	// The servers that have told their names come first, because they are known to be running.
+	var selves []nomad.Member
+	for _, a := range f.answers {
+		if self, ok := a.self(); ok && f.isInvolved(self) {
+			selves = append(selves, self)
+		}
+	}
+	for _, m := range slices.Concat(selves, f.members) {
+		for _, other := range f.members {
+			if err := checkIdentity(m, other); err != nil && (f.isInvolved(m) || !f.listsBoth(m, other)) {
+				return err
+			}
+		}
+	}
+	for _, t := range f.targets {
+		if err := f.whyNameless(t); errors.Is(err, nomad.ErrConflict) {
 			return err
 		}
 	}
-	if self, ok := server.self(); ok {
-		return r.checkIdentity(self)
-	}
-	if member, ok := server.listedBy(r.maker); ok {
-		return r.checkIdentity(member)
-	}
-	dead, ok := r.findInPools(func(m nomad.Member) bool { return isDead(m) && server.isAt(m) && m.Name != server.name })
-	if !ok {
-		return nil
-	}
-	if server.name != "" {
-		return takesPlaceOf(server.name, "address", dead)
-	}
-	// A server that does not respond may be that member. One with peers is left to whyNameless.
-	isEmpty := slices.ContainsFunc(server.sides, (*side).isEmpty) || len(server.sides) == 0 && len(r.nameless()) > 0
-	if !isEmpty {
-		return nil
-	}
-	return fmt.Errorf("%w; if the server has that name, which it cannot tell before it has joined, give its address as %s",
-		takesPlaceOf("the server at "+server.joinAddress, "address", dead), show.Operand(dead.Name+"/"+dead.SerfAddr().String()))
+	return nil
 }
 
-// checkIdentity returns an ErrConflict if a server has the address or the ID of a member with another name.
-func (r *round) checkIdentity(server nomad.Member) error {
-	hasID := func(m nomad.Member) bool { return m.Name != server.Name && m.ID() != "" && m.ID() == server.ID() }
-	other, ok := r.findInPools(hasID)
-	if ok && other.Status == nomad.StatusAlive {
+// isInvolved reports whether a member is the maker or a target, or has made a join in this call.
+func (f *facts) isInvolved(m nomad.Member) bool {
+	return slices.ContainsFunc(f.targets, func(t *server) bool { return t.isAt(m) }) || slices.ContainsFunc(f.answers, func(a *answer) bool {
+		self, ok := a.self()
+		return ok && isSame(self, m) && (a == f.maker || f.joins[a.address].hasSucceeded)
+	})
+}
+
+// listsBoth reports whether one list has two members already, so that no join makes their conflict worse.
+func (f *facts) listsBoth(first, second nomad.Member) bool {
+	return slices.ContainsFunc(f.answers, func(a *answer) bool {
+		return a.listsAsAlive(first) && a.lists(func(m nomad.Member) bool { return isSame(m, second) })
+	})
+}
+
+// distinctMembers returns the entries of all lists.
+func (f *facts) distinctMembers() []nomad.Member {
+	var all []nomad.Member
+	seen := map[[4]any]bool{}
+	for _, a := range f.answers {
+		for _, m := range a.list() {
+			if key := [4]any{m.Name, m.SerfAddr(), m.ID(), m.Status}; !seen[key] && !f.mayBeOutdated(a, m) {
+				seen[key] = true
+				all = append(all, m)
+			}
+		}
+	}
+	return all
+}
+
+// mayBeOutdated reports whether to ignore a list's entry for a dead member of another region, where the name
+// may have been removed. That region's own list decides if there is one. Otherwise the entry counts only
+// while it can still prevent a join.
+func (f *facts) mayBeOutdated(lister *answer, m nomad.Member) bool {
+	if m.Region() == lister.members.ServerRegion || !isDead(m) {
+		return false
+	}
+	_, isReplaced := lister.members.Replacement(m)
+	return isReplaced || slices.ContainsFunc(f.answers, func(a *answer) bool {
+		self, ok := a.self()
+		return ok && self.Region() == m.Region() && lister.listsAsAlive(self)
+	})
+}
+
+// checkIdentity returns an ErrConflict if a server is alive, and has the address or the ID of another member.
+func checkIdentity(server, other nomad.Member) error {
+	hasID := other.ID() != "" && other.ID() == server.ID()
+	hasRaftAddress := other.Tags["port"] != "" && reach.RaftAddress(other) == reach.RaftAddress(server)
+	switch {
+	case server.Status != nomad.StatusAlive || server.Name == other.Name:
+	case hasID && other.Status == nomad.StatusAlive:
 		return refuse(nomad.ErrConflict, "%s has the ID of the running server %s, as from a cloned image, so only one of them can vote; "+
 			"stop the new one, and start it again with an empty data directory",
 			show.Line(server.Name), show.Line(other.Name))
-	}
-	if ok {
+	case hasID:
 		return takesPlaceOf(server.Name, "ID", other)
-	}
-	hasAddress := func(m nomad.Member) bool {
-		sameRaftAddress := m.Tags["port"] != "" && reach.RaftAddress(m) == reach.RaftAddress(server)
-		return m.Name != server.Name && (m.SerfAddr() == server.SerfAddr() || sameRaftAddress)
-	}
-	if other, ok := r.findInPools(hasAddress); ok {
+	case (other.SerfAddr() == server.SerfAddr() || hasRaftAddress) && holdsAddress(other, []string{server.Region()}):
 		return takesPlaceOf(server.Name, "address", other)
 	}
 	return nil
+}
+
+// holdsAddress reports whether a member's address is taken for a server in one of the regions, which are nil
+// if they are unknown. A member that has left another region costs no vote.
+func holdsAddress(m nomad.Member, regions []string) bool {
+	return m.Status != nomad.StatusLeft || regions == nil || slices.Contains(regions, m.Region())
 }
 
 // takesPlaceOf returns the error for a server that has the address or the ID of a dead member.
@@ -184,21 +176,44 @@ func takesPlaceOf(server, what string, dead nomad.Member) error {
 		show.Line(server), what, dead, show.Line(dead.Name))
 }
 
-// whyNameless returns an error while a server at a member's address may yet tell that it has another name.
-// Raft feeds whatever runs at a peer's address, and the server accepts the token once it has caught up. One
-// with peers but no leader never will, and is what a member looks like that was restarted with its data.
-func (r *round) whyNameless(server *targetServer) error {
-	_, hasName := server.self()
-	member, isListed := r.findInPools(func(m nomad.Member) bool { return m.Status != nomad.StatusLeaving && server.isAt(m) })
-	if hasName || server.name != "" || server.isJoined() || !isListed {
+// whyNameless returns an error if a target that has not told its name is at a member's address, and is not
+// known to be that member. It is an ErrConflict unless the server may yet tell its name.
+func (f *facts) whyNameless(t *server) error {
+	if _, hasName := t.answer.self(); hasName || f.isJoined(t) {
 		return nil
 	}
-	if !isDead(member) && r.maker.members != nil && member.Region() != r.maker.members.ServerRegion {
-		return nil // The token need not be valid in that region.
-	}
-	if !slices.ContainsFunc(server.sides, func(s *side) bool { return s.isEmpty() || s.leader != "" }) {
+	a := cmp.Or(t.answer, new(answer))
+	m, ok := findMember(&nomad.Members{Members: f.members}, func(m nomad.Member) bool {
+		// The token need not be valid in the region of a member that is alive.
+		isAliveHere := m.Status == nomad.StatusAlive && slices.Contains(f.maker.ownRegions(), m.Region())
+		return t.isAt(m) && m.Name != t.name && (isAliveHere || isDead(m) && holdsAddress(m, a.regions))
+	})
+	advice := "give its address as " + show.Operand(m.Name+"/"+m.SerfAddr().String())
+	isEmpty := t.answer != nil && a.isEmpty() || t.answer == nil && len(f.namelessListed()) > 0
+	switch {
+	case !ok:
 		return nil
+	case t.name != "":
+		return takesPlaceOf(t.name, "address", m)
+	case isEmpty && isDead(m):
+		return fmt.Errorf("%w; if the server has that name, which it cannot tell before it has joined, %s",
+			takesPlaceOf("the server at "+t.joinAddress, "address", m), advice)
+	case isEmpty || a.leader != "":
+		// Raft feeds whatever runs at a peer's address, and the server accepts the token once it has caught up.
+		return fmt.Errorf("this is the address of the member %s, but the server there refuses to tell its name; if it is that one, %s", m, advice)
 	}
-	return fmt.Errorf("this is the address of the member %s, but the server there refuses to tell its name; if it is that one, give its address as %s",
-		member, show.Operand(member.Name+"/"+member.SerfAddr().String()))
+	return nil // A member that is down, or was restarted with its data, looks like this.
+}
+
+// mayBeAtMembersAddress reports whether a nameless server of the Client may have taken a member's address.
+// Its IP address shows that, unless the maker or several members have it.
+func (f *facts) mayBeAtMembersAddress(a *answer) bool {
+	onMachine := map[string]bool{}
+	for _, m := range f.members {
+		if slices.Contains(a.ips, m.Addr.Unmap()) {
+			onMachine[m.Name] = true
+		}
+	}
+	return len(onMachine) == 1 && !onMachine[reach.ResponderName(f.maker.members)] ||
+		slices.ContainsFunc(f.targets, func(t *server) bool { return f.whyNameless(t) != nil })
 }

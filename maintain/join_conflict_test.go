@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,7 +54,7 @@ func (l lab) join(client *nomad.Client, opt survey.Option, targets ...*nomadtest
 	for _, target := range targets {
 		addresses = append(addresses, target.SerfAddr())
 	}
-	return maintain.Join(within(l.t, 45*time.Second), client, addresses, opt)
+	return maintain.Join(within(l.t, 45*time.Second), client, addresses, opt, sparse)
 }
 
 // has reports whether a server is in the pool of the first three.
@@ -182,9 +183,38 @@ func TestJoinFindsSecondCluster(t *testing.T) {
 	})
 	inLab(t, "neither of two targets can be asked", func(l lab) {
 		stranger, fresh := l.stranger(), l.empty("fresh")
-		// A real server gets its peers a moment after the join.
-		fresh.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"), nomadtest.For(5*time.Second))
-		assert.ErrorIs(l.t, l.join(fresh.Client(), only(), l.old, stranger), survey.ErrNotChecked)
+		l.requireRefused(l.join(fresh.Client(), only(), l.old, stranger), survey.ErrNotChecked, "give any servers with data first")
+	})
+	inLab(t, "the only server of its region is down", func(l lab) {
+		l.AddServer("far", nomadtest.Region("eu"), nomadtest.Expect(1)).Stop()
+		rival := l.AddServer("rival", nomadtest.Region("eu"), nomadtest.Unjoined(), nomadtest.Expect(1))
+		l.requireRefused(l.join(l.old.Client(), l.urls(), rival), survey.ErrNotChecked, "far.eu cannot be asked")
+		l.requireRefused(l.join(rival.Client(), l.urls(), l.old), survey.ErrNotChecked, "far.eu cannot be asked")
+	})
+	inLab(t, "the peers of its region cannot be listed", func(l lab) {
+		l.AddServer("far", nomadtest.Region("eu"), nomadtest.Expect(1))
+		rival := l.AddServer("rival", nomadtest.Region("eu"), nomadtest.Unjoined(), nomadtest.Expect(1))
+		l.old.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if r.URL.Query().Has("region") {
+				nomadtest.Status(500, "No path to region")(w, r, next)
+				return
+			}
+			next(w, r)
+		})
+		l.requireRefused(l.join(l.old.Client(), only(rival), rival), survey.ErrNotChecked, "cannot tell whether it is another cluster")
+	})
+	inLab(t, "it names the leader of the other side", func(l lab) {
+		stranger := l.stranger()
+		l.showPeers(stranger, l.Leader().RPCAddr(), stranger.RPCAddr())
+		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
+	})
+	inLab(t, "a nameless server has joined a cluster that then stops responding", func(l lab) {
+		fresh, stranger := l.empty("fresh"), l.stranger()
+		fresh.Inject(refusal, nomadtest.On("members"))
+		fresh.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"))
+		stranger.Stop()
+		afterJoin(fresh, func() { l.old.Inject(nomadtest.Reset()); go stranger.Start() })
+		assert.ErrorIs(l.t, l.join(fresh.Client(), l.urls(), l.old, stranger), survey.ErrNotChecked)
 		assert.True(l.t, l.has(fresh))
 		assert.False(l.t, l.has(stranger))
 	})
@@ -217,7 +247,7 @@ func TestJoinWithNamelessAgentAtTargetsAddress(t *testing.T) {
 func TestJoinTakesDataFirst(t *testing.T) {
 	for name, change := range map[string]func(old *nomadtest.Agent){
 		"healthy":         func(*nomadtest.Agent) {},
-		"cannot be asked": func(old *nomadtest.Agent) { old.Inject(nomadtest.Reset()) },
+		"cannot be asked": func(old *nomadtest.Agent) { old.Inject(nomadtest.Reset(), nomadtest.For(30*time.Second)) },
 		"down":            func(old *nomadtest.Agent) { old.Stop(); time.AfterFunc(30*time.Second, old.Start) },
 	} {
 		inLab(t, name, func(l lab) {
@@ -234,31 +264,20 @@ func TestJoinTakesDataFirst(t *testing.T) {
 	inLab(t, "its gossip port is closed", func(l lab) {
 		a, b, c := l.empty("a"), l.empty("b"), l.empty("c")
 		l.Partition("a", "b", "c")
-		assert.ErrorContains(l.t, l.join(a.Client(), l.urls(), b, c, l.old), "it is empty, and so is joined only after "+l.old.SerfAddr())
+		assert.ErrorContains(l.t, l.join(a.Client(), l.urls(), b, c, l.old), "is joined only after "+l.old.URL())
 		assert.Empty(l.t, peersOf(a))
 	})
 	inLab(t, "it is listed, and down", func(l lab) {
 		a, b, c := l.empty("a"), l.empty("b"), l.empty("c")
 		l.old.Stop()
 		err := l.join(a.Client(nomad.WithAddresses(l.old.URL(), a.URL())), l.urls(), b, c)
-		l.requireRefused(err, context.DeadlineExceeded, "is joined only after "+l.old.URL())
+		l.requireRefused(err, survey.ErrNotChecked, "if another server has data: "+l.old.URL())
 	})
 	inLab(t, "a server that is down does not hold up a cluster with data", func(l lab) {
 		a, late := l.empty("a"), l.empty("late")
 		late.Stop()
 		assert.ErrorIs(l.t, l.join(l.old.Client(), l.urls(), late, a), survey.ErrNotChecked)
 		assert.True(l.t, l.has(a))
-	})
-}
-
-func TestJoinFirstBootstrapWithClosedPorts(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Unjoined(), nomadtest.Expect(3)))
-		began := time.Now()
-		addresses := []string{cluster.Agent("server-2").SerfAddr(), cluster.Agent("server-3").SerfAddr()}
-		require.NoError(t, maintain.Join(within(t, time.Minute), cluster.Client("server-1"), addresses, only()))
-		assert.Equal(t, 10*time.Second, time.Since(began))
-		assert.NotNil(t, cluster.Leader())
 	})
 }
 
@@ -324,6 +343,36 @@ func TestJoinAtMembersAddress(t *testing.T) {
 		l.old.Inject(refusal, nomadtest.On("members"), nomadtest.For(10*time.Second))
 		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, "remove dead.global")
 	}, nomadtest.ACLs())
+	inLab(t, "only a server that is older than the Client's lists the member", func(l lab) {
+		fresh := l.empty("fresh")
+		listAt(l.Agent("server-2"), fresh, "dead.global", nomad.StatusLeft)
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, advice)
+		l.requireRefused(l.join(fresh.Client(), l.urls(), l.old), nomad.ErrConflict, advice)
+	})
+	inLab(t, "with ACLs, the new server learns it after its join", func(l lab) {
+		fresh := l.empty("fresh")
+		refuseWhileEmpty(fresh)
+		listAt(l.old, fresh, "dead.global", nomad.StatusLeft)
+		err := l.join(fresh.Client(), l.urls(), l.old)
+		assert.ErrorIs(l.t, err, nomad.ErrConflict)
+		assert.ErrorContains(l.t, err, advice)
+	}, nomadtest.ACLs())
+	inLab(t, "two other members are in conflict already", func(l lab) {
+		listAt(l.old, l.Agent("server-2"), "dead.global", nomad.StatusLeft)
+		fresh := l.empty("fresh")
+		assert.NoError(l.t, l.join(listing(l.Agents()[:3]...), l.urls(), fresh))
+		assert.ErrorContains(l.t, l.join(l.old.Client(), l.urls(), l.Agent("server-2")), advice)
+	})
+	inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+		cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3))...)
+		l := lab{cluster, t, cluster.Agent("server-1")}
+		fresh := l.empty("fresh")
+		failed := listAt(l.old, fresh, "retired.eu", nomad.StatusFailed)
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh), nomad.ErrConflict, "remove retired.eu")
+		failed.Remove()
+		listAt(l.old, fresh, "retired.eu", nomad.StatusLeft)
+		assert.NoError(t, l.join(l.old.Client(), l.urls(), fresh), "a member that has left another region costs no vote")
+	})
 	inLab(t, "only another region still lists the name", func(l lab) {
 		eu := l.AddServer("eu", nomadtest.Region("eu"), nomadtest.Expect(1))
 		fresh := l.empty("fresh", nomadtest.Region("eu"))
@@ -388,8 +437,29 @@ func TestJoinLetsNewServerJoinItself(t *testing.T) {
 		fresh := l.empty("fresh")
 		refuseWhileEmpty(fresh)
 		refused := fresh.Inject(refusal, nomadtest.On("join"))
+		fresh.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"), nomadtest.For(time.Second/2))
 		require.NoError(l.t, l.join(fresh.Client(nomad.WithAddresses(fresh.URL(), l.old.URL())), l.urls(), fresh))
 		assert.Equal(l.t, 1, refused.Hits())
+	}, nomadtest.ACLs())
+	inLab(t, "it is listed as leaving, and its own join is refused", func(l lab) {
+		fresh := l.empty("fresh")
+		refused := fresh.Inject(refusal, nomadtest.On("join"))
+		var refutedAt atomic.Pointer[time.Time]
+		forced := l.old.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			assert.Equal(l.t, "node=fresh.global", r.URL.RawQuery)
+			refutedAt.Store(new(time.Now().Add(3 * time.Second)))
+			next(w, r)
+		}, nomadtest.On("force-leave"))
+		editMembers(l.old, func(members *nomad.Members) {
+			for i, m := range members.Members {
+				if at := refutedAt.Load(); m.Name == "fresh.global" && (at == nil || time.Now().Before(*at)) {
+					members.Members[i].Status = nomad.StatusLeaving
+				}
+			}
+		})
+		require.NoError(l.t, l.join(l.old.Client(), l.urls(), fresh))
+		assert.NotZero(l.t, refused.Hits())
+		assert.Equal(l.t, 1, forced.Hits())
 	}, nomadtest.ACLs())
 }
 
@@ -512,7 +582,7 @@ func TestJoinAgainBehindFirewall(t *testing.T) {
 
 func TestJoinServerThatRespondsOddly(t *testing.T) {
 	for want, fault := range map[string]nomadtest.Fault{
-		"the response is not from a Nomad agent (status 404)": nomadtest.Status(404, "<html>"),
+		"responded with a web page (404 Not Found)": nomadtest.Status(404, "<html>"),
 		"it lists 0 regions": func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
 			if r.URL.Path == "/v1/regions" {
 				next = func(w http.ResponseWriter, r *http.Request) { nomadtest.Status(200, "[]")(w, r, nil) }

@@ -20,8 +20,8 @@ import (
 
 var seeds = flag.Int("seeds", 150, "the number of random set-ups for Join")
 
-// TestJoinInRandomSetUps checks that no join puts two sides with data into one pool, and that success
-// means one pool.
+// TestJoinInRandomSetUps checks that no join puts two sides with data into one pool, that no
+// second cluster is started beside one that Join could know of, and that success means one pool.
 func TestJoinInRandomSetUps(t *testing.T) {
 	successes := 0
 	for seed := range *seeds {
@@ -47,7 +47,7 @@ func joinAtRandom(t *testing.T, random *rand.Rand) bool {
 	for i := range random.IntN(2) {
 		cluster.AddServer(fmt.Sprint("stranger-", i), nomadtest.Unjoined(), nomadtest.Expect(1))
 	}
-	for i := range 1 + random.IntN(4) {
+	for i := range 1 + random.IntN(5) {
 		empty := cluster.AddServer(fmt.Sprint("empty-", i), nomadtest.Unjoined(), nomadtest.Expect(3))
 		if hasACLs {
 			refuseWhileEmpty(empty)
@@ -67,6 +67,7 @@ func joinAtRandom(t *testing.T, random *rand.Rand) bool {
 	}
 
 	wanted := pick(1 + random.IntN(2))
+	given := slices.Clone(wanted) // given has the servers that Join gets an address of.
 	var listed []string
 	for _, server := range wanted {
 		listed = append(listed, server.URL())
@@ -74,19 +75,33 @@ func joinAtRandom(t *testing.T, random *rand.Rand) bool {
 	switch random.IntN(4) {
 	case 0:
 		listed = append([]string{cluster.URL("client-1")}, listed...)
+		given = append(given, cluster.Agent("server-1"))
 	case 1:
-		listed = []string{balance(cluster.Agent("client-2"), pick(2+random.IntN(2))...).Address()}
+		given = pick(2 + random.IntN(2))
+		listed = []string{balance(cluster.Agent("client-2"), given...).Address()}
 		wanted = nil
 	}
 	var addresses []string
 	for _, target := range pick(1 + random.IntN(4)) {
 		addresses = append(addresses, target.SerfAddr())
 		wanted = append(wanted, target)
+		given = append(given, target)
 	}
 	open := pick(len(servers) - random.IntN(2)*random.IntN(len(servers)+1))
 
 	client := cluster.Client("server-1", nomad.WithAddresses(listed...))
-	if err := maintain.Join(within(t, 25*time.Second), client, addresses, only(open...)); err != nil {
+	var former []string
+	for _, server := range servers {
+		former = append(former, peersOf(server)...)
+	}
+	hadData := slices.ContainsFunc(given, func(server *nomadtest.Agent) bool { return len(peersOf(server)) > 0 })
+	err := maintain.Join(within(t, 25*time.Second), client, addresses, only(open...), sparse)
+	for _, server := range servers {
+		peers := peersOf(server)
+		isNewCluster := len(peers) > 0 && !slices.ContainsFunc(peers, func(peer string) bool { return slices.Contains(former, peer) })
+		require.False(t, hadData && isNewCluster, "%s is in a second cluster", server.Name())
+	}
+	if err != nil {
 		t.Log(err)
 		return false
 	}

@@ -111,6 +111,7 @@ func TestCheckMemberIPv6(t *testing.T) {
 	members := &nomad.Members{Members: []nomad.Member{
 		{Name: "a.global", Addr: netip.MustParseAddr("2001:db8::a"), Port: 4648, Status: nomad.StatusAlive},
 	}}
+	f := &facts{maker: &answer{members: members}}
 	for _, address := range []string{
 		"[2001:db8::a]:4648",
 		"[2001:DB8::A]:4648",
@@ -119,9 +120,9 @@ func TestCheckMemberIPv6(t *testing.T) {
 		"[2001:DB8::A]",
 		"2001:DB8::A",
 	} {
-		assert.NoError(t, newTarget(t.Context(), address).servers[0].checkMember(&side{members: members}), address)
+		assert.NoError(t, f.checkMember(resolve(t.Context(), address, time.Second)[0]), address)
 	}
 	for _, address := range []string{"[2001:DB8::B]:4648", "[2001:DB8::A]:4649"} {
-		assert.ErrorContains(t, newTarget(t.Context(), address).servers[0].checkMember(&side{members: members}), "no member has this address", address)
+		assert.ErrorContains(t, f.checkMember(resolve(t.Context(), address, time.Second)[0]), "no member has this address", address)
 	}
 }

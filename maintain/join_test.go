@@ -82,12 +82,15 @@ func TestJoinRefusesSecondCluster(t *testing.T) {
 	})
 }
 
-func TestJoinSendsNoCredentialsToTarget(t *testing.T) {
+func TestJoinSendsNoCredentialsToTargetWithoutClustersPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
 		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
 		asked := fresh.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-			assert.Empty(t, r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Proxy-Key"))
+			if !r.URL.Query().Has("stale") || r.Header.Get("User-Agent") != "" { // peersOf calls this fault too.
+				credentials := r.Header.Get("X-Nomad-Token") + r.Header.Get("Authorization") + r.Header.Get("X-Proxy-Key")
+				assert.True(t, credentials == "" || len(peersOf(fresh)) == 4, r.URL.Path)
+			}
 			next(w, r)
 		})
 		client := cluster.Client("server-1", nomad.WithHeader("X-Proxy-Key", "secret"))
@@ -123,11 +126,16 @@ func TestJoinNeedsEveryListedServer(t *testing.T) {
 
 		down := cluster.Agent("server-3")
 		client = cluster.Client("server-1", nomad.WithAddresses(cluster.URL("server-1"), down.URL()))
-		hang := down.Inject(nomadtest.Stall())
+		broken := down.Inject(nomadtest.Status(500, "broken"))
 		err = maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster))
 		assert.ErrorContains(t, err, down.URL()+": cannot tell whether it is a member")
-		hang.Remove()
-		down.Stop()
+		time.AfterFunc(5*time.Second, down.Stop)
+		err = maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster))
+		assert.ErrorContains(t, err, down.URL()+": cannot tell whether it is a member: connection refused", "it has responded before")
+		broken.Remove()
+		assert.NoError(t, maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster)))
+		down.Inject(nomadtest.Stall())
+		down.Start()
 		assert.NoError(t, maintain.Join(within(t, time.Minute), client, []string{fresh.SerfAddr()}, urls(cluster)))
 	})
 }
@@ -177,7 +185,7 @@ func TestJoinWaitsForPeers(t *testing.T) {
 			cluster.Client("server-1"), alone.Client(nomad.WithAddresses(cluster.URL("server-1"), alone.URL())),
 		} {
 			err := maintain.Join(within(t, 10*time.Second), client, []string{alone.SerfAddr()}, urls(cluster))
-			assert.ErrorContains(t, err, alone.URL()+" has not listed the Raft peers of the region global")
+			assert.ErrorContains(t, err, alone.URL()+": it has not listed the Raft peers")
 		}
 		assert.Empty(t, receivers(cluster, "/v1/agent/join"))
 	})

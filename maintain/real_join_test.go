@@ -84,16 +84,15 @@ func TestOnRealServersJoinMergesNothing(t *testing.T) {
 		nodeFirst := c.client(node, nomad.WithAddresses(node.URL(), stranger.URL()))
 		assert.ErrorIs(t, maintain.Join(within(t, time.Minute), nodeFirst, serfAddrs(old[0])), nomad.ErrConflict)
 
-		// Neither target can be asked, so the first one brings data, and the second one is refused.
-		err = maintain.Join(within(t, 15*time.Second), c.client(c.unjoined("global", 3)), serfAddrs(old[0], stranger), closedPort)
-		assert.ErrorIs(t, err, survey.ErrNotChecked)
-		require.Len(t, c.names(old[0]), 4)
 		stranger.Kill()
 
 		a, b, d := c.unjoined("global", 3), c.unjoined("global", 3), c.unjoined("global", 3)
+		err = maintain.Join(within(t, 3*time.Second), c.client(a), serfAddrs(b, d, old[0]), closedPort)
+		assert.ErrorIs(t, err, survey.ErrNotChecked)
+		require.Empty(t, c.peers(a))
 		require.NoError(t, c.join(a, b, d, old[0]))
 		require.NoError(t, maintain.Join(within(t, time.Minute), c.client(node), serfAddrs(c.unjoined("global", 3))))
-		c.requireVoters(old[0], 8)
+		c.requireVoters(old[0], 7)
 		requireJob(d)
 	})
 }
@@ -136,9 +135,12 @@ func TestSlowJoinRefusesClone(t *testing.T) {
 		clone.Kill()
 		require.NoError(t, os.RemoveAll(clone.DataDir()))
 		require.NoError(t, clone.Start())
-		// Gossip lists a clone that has joined with its former ID for a while.
+		// A clone that has joined is listed with its former ID until a server exchanges its whole state
+		// with it. Each server does that once a minute, with a member that it picks at random.
 		client, named := c.client(leader), []string{clone.Name + ".global/" + clone.SerfAddr()}
-		require.Eventually(t, func() bool { return maintain.Join(within(t, 10*time.Second), client, named) == nil }, 2*time.Minute, time.Second)
+		require.EventuallyWithT(t, func(collect *assert.CollectT) {
+			assert.NoError(collect, maintain.Join(within(t, 10*time.Second), client, named))
+		}, 6*time.Minute, time.Second)
 		c.requireVoters(leader, 4)
 	})
 }

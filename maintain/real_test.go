@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"sync"
@@ -151,6 +152,13 @@ func (c realCluster) names(server *realcluster.Agent) (names []string) {
 		names = append(names, member.Name)
 	}
 	return names
+}
+
+// peers returns a server's own Raft peers.
+func (c realCluster) peers(server *realcluster.Agent) (peers []string) {
+	_, err := c.client(server).Do(c.t.Context(), &nomad.Request{Path: "/v1/status/peers", Query: url.Values{"stale": {""}}}, &peers)
+	require.NoError(c.t, err)
+	return peers
 }
 
 // roles returns the leader, and the followers that are running.

@@ -9,12 +9,19 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/transport"
 )
 
 // WarmUp is how long a server that has just started can refuse valid ACL tokens, because it knows
 // them only after it has replayed its Raft log. In a region without a leader, the server can refuse
 // a recent token for longer, until there is a leader again.
 const WarmUp = 10 * time.Second
+
+// IsSet reports whether a Client sends a token with its requests.
+func IsSet(client *nomad.Client) bool {
+	t, ok := client.HTTPClient().Transport.(*transport.Transport)
+	return ok && t.HasToken()
+}
 
 // IsUnknown reports whether the region of a client was seen not to know the client's token. It is for a token that has node:read where it is known.
 //

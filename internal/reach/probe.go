@@ -16,7 +16,8 @@ import (
 // servers at random sends all of them to a particular server once in 6,561 times.
 const BalancerProbes = 8
 
-// ErrStatus is the error of Probe for a response whose status is not 200.
+// ErrStatus is the error of Probe for a response whose status is not 200, unless the status says that a
+// proxy has not reached the agent.
 var ErrStatus = errors.New("the response has an unexpected status")
 
 // Probe gets a path at the address of client, and decodes up to limit bytes of JSON into out. It closes
@@ -37,6 +38,9 @@ func Probe(ctx context.Context, client *nomad.Client, path string, limit int64, 
 		return err
 	}
 	defer response.Body.Close()
+	if response.StatusCode >= http.StatusBadGateway {
+		return fmt.Errorf("%w (%d)", nomad.ErrUnavailable, response.StatusCode)
+	}
 	if response.StatusCode != http.StatusOK {
 		return fmt.Errorf("%w (%d)", ErrStatus, response.StatusCode)
 	}

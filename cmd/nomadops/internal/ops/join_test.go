@@ -211,7 +211,13 @@ func TestJoinTimeoutKeepsMembers(t *testing.T) {
 		late.Stop()
 		time.AfterFunc(2500*time.Millisecond, func() {
 			late.Start()
-			agent.Inject(nomadtest.Stall(), nomadtest.On("/v1/status/leader"))
+			agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				if r.URL.Query().Has("stale") { // The join itself asks so, and is to succeed.
+					next(w, r)
+					return
+				}
+				nomadtest.Stall()(w, r, next)
+			}, nomadtest.On("/v1/status/leader"))
 		})
 		got := joinUnasked(t, agent, "-json", "-timeout", "4s", late.SerfAddr())
 		assert.Equal(t, 1, got.code)

@@ -1,0 +1,183 @@
+package maintain
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"net/url"
+	"slices"
+
+	"github.com/nomad-go/nomad"
+)
+
+// facts holds the result of one observation, which is all that decide knows.
+type facts struct {
+	past
+	acceptsUnchecked bool
+	hasToken         bool
+
+	listed  []*answer      // listed has an answer for each address of the Client, or each DNS record of one.
+	targets []*server      // targets has the servers at the addresses that Join was given.
+	answers []*answer      // answers has those that are known to come from the pools which are to be joined.
+	members []nomad.Member // members has the distinct entries in their lists.
+
+	maker       *answer // maker is the Client's server that makes the joins.
+	isWarmingUp bool    // isWarmingUp is set if the maker refuses a token that its leader accepts.
+}
+
+// past holds what one call of Join has done so far. The keys of its maps are those of steps.
+type past struct {
+	joins map[string]joinResult
+	tried map[string]bool // tried has the steps that were taken since the last pause.
+
+	// hasJoinedEmpties is set once two empty servers were joined, as in a first bootstrap.
+	hasJoinedEmpties bool
+}
+
+// A joinResult sums up the joins that were tried for one server.
+type joinResult struct {
+	hasSucceeded   bool
+	hasForcedLeave bool
+	failure        error // failure is nil unless the last join has failed.
+}
+
+// An answer is what the agent at one HTTP address says about its cluster. A server without Raft peers is
+// called empty, and one that refuses to list its members is called nameless.
+type answer struct {
+	address string
+	region  string        // region is that of the certificate, if one was expected.
+	client  *nomad.Client // client is for the step that follows the decision.
+	err     error         // err says why there is no answer.
+
+	members *nomad.Members // members is nil if refusal is set.
+	refusal error
+	regions []string
+	peers   []string // peers and leader are Raft addresses in the agent's own region.
+	leader  string
+
+	// regionPeers has the Raft peers of the regions that matter, and regionErr says why some are missing.
+	regionPeers map[string][]string
+	regionErr   error
+
+	// needed has the members that this server lists in a region of which it shows no peers. Only they can
+	// tell whether that region has data.
+	needed []*server
+
+	notOneServer error // notOneServer is set at a load balancer or a client agent.
+
+	// The remaining fields matter only for the Client's addresses.
+	ips      []netip.Addr
+	isRecord bool      // isRecord is set for one of several DNS records of a name.
+	isSilent bool      // isSilent is set if nothing has responded there during the whole call.
+	seen     []*answer // seen has the members, the peers or the error of each server that a probe found.
+	behind   []*server // behind has a server for each name in seen.
+}
+
+// A server is known by its gossip address, and is to be asked at its own HTTP address.
+type server struct {
+	name string // name is empty for a target whose address does not begin with one.
+	port uint16 // port is 0 for a target whose address has none.
+
+	// ips has the IP address first. If that stands for this machine, its other addresses follow. ips is
+	// empty if this machine cannot resolve the host.
+	ips []netip.Addr
+
+	// given is the address that Join was given for a target, and is empty for other servers. joinAddress
+	// is the same, unless that address has several servers.
+	given, joinAddress string
+
+	forms           []nomad.Member // forms has the members from which to guess its HTTP address.
+	isOptional      bool           // isOptional is set if the server is not worth the whole timeout.
+	acceptsNameless bool
+
+	answer *answer // answer is nil if err is set.
+	err    error
+}
+
+// isAt reports whether a member gossips at the server's address.
+func (s *server) isAt(m nomad.Member) bool {
+	return s.hasIP(m.Addr) && (s.port == 0 || s.port == m.Port)
+}
+
+func (s *server) hasIP(ip netip.Addr) bool { return slices.Contains(s.ips, ip.Unmap()) }
+
+// listedBy returns the member with a status that lister has at the server's address, if there is one.
+func (s *server) listedBy(lister *answer, status nomad.MemberStatus) (nomad.Member, bool) {
+	return findMember(lister.members, func(m nomad.Member) bool { return m.Status == status && s.isAt(m) })
+}
+
+// answersOf returns the answers of those servers that have one.
+func answersOf(servers []*server) (answers []*answer) {
+	for _, s := range servers {
+		if s.answer != nil {
+			answers = append(answers, s.answer)
+		}
+	}
+	return answers
+}
+
+// firstError returns the error of the first server that has not answered.
+func firstError(servers []*server) (err error) {
+	for _, s := range servers {
+		err = cmp.Or(err, s.err)
+	}
+	return err
+}
+
+// hostOf returns the host of an HTTP address, which is empty for a unix socket.
+func hostOf(address string) string {
+	u, _ := url.Parse(address)
+	return cmp.Or(u, new(url.URL)).Hostname()
+}
+
+func (a *answer) isEmpty() bool { return len(a.peers) == 0 }
+
+// isBalanced reports whether several servers respond at the address, so that the answer can be a mix.
+func (a *answer) isBalanced() bool { return a.notOneServer == errSeveralServers }
+
+// ownRegions returns the server's region, or all regions that it knows if it is nameless.
+func (a *answer) ownRegions() []string {
+	if a.members != nil {
+		return []string{a.members.ServerRegion}
+	}
+	return a.regions
+}
+
+// allPeers returns the Raft peers of all regions that the answer has.
+func (a *answer) allPeers() []string {
+	return slices.Concat(append(slices.Collect(maps.Values(a.regionPeers)), a.peers)...)
+}
+
+func (a *answer) sharesPeer(other *answer) bool { return overlap(a.allPeers(), other.allPeers()) }
+
+func overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(item string) bool { return slices.Contains(b, item) })
+}
+
+// hasPeer reports whether the address of a Raft peer in any region satisfies match.
+func (a *answer) hasPeer(match func(netip.AddrPort) bool) bool {
+	return slices.ContainsFunc(a.allPeers(), func(peer string) bool {
+		address, err := netip.ParseAddrPort(peer)
+		return err == nil && match(address)
+	})
+}
+
+// withFellows returns the answer itself, and those of its needed members.
+func (a *answer) withFellows() []*answer { return append(answersOf(a.needed), a) }
+
+// self returns the member that has sent the answer, and reports whether it is known. a can be nil.
+func (a *answer) self() (nomad.Member, bool) { return responder(cmp.Or(a, new(answer)).members) }
+
+// list returns the members, of which a nameless server has none.
+func (a *answer) list() []nomad.Member { return cmp.Or(a.members, new(nomad.Members)).Members }
+
+func (a *answer) lists(match func(nomad.Member) bool) bool {
+	return slices.ContainsFunc(a.list(), match)
+}
+
+func (a *answer) listsAsAlive(server nomad.Member) bool {
+	return a.lists(func(m nomad.Member) bool { return m.Status == nomad.StatusAlive && isSame(m, server) })
+}
+
+// isSame reports whether two entries describe a server with the same name and gossip address.
+func isSame(a, b nomad.Member) bool { return a.Name == b.Name && a.SerfAddr() == b.SerfAddr() }

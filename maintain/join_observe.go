@@ -1,0 +1,194 @@
+package maintain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"net/url"
+	"slices"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
+	"github.com/nomad-go/nomad/internal/reach"
+	"github.com/nomad-go/nomad/internal/show"
+	"github.com/nomad-go/nomad/internal/surveyopts"
+	"github.com/nomad-go/nomad/internal/wait"
+	"github.com/nomad-go/nomad/survey"
+)
+
+// observe asks the Client's servers, the targets, and their fellow members. It fails if there is no
+// server that could make a join.
+func (o *observer) observe(ctx context.Context, addresses []string, p past) (*facts, error) {
+	for _, known := range o.memories {
+		// A timeout is kept until the next pause, or each join would wait for it again.
+		if len(p.tried) == 0 || !errors.Is(known.answer.err, context.DeadlineExceeded) {
+			known.done = nil
+		}
+	}
+	f := &facts{past: p, acceptsUnchecked: o.settings.AcceptsUnchecked, hasToken: acltoken.IsSet(o.client)}
+	agents := o.client.Addresses()
+	listed := make([][]*answer, len(agents))
+	wait.Concurrently(len(agents), survey.DefaultConcurrency, func(i int) { listed[i] = o.askListed(ctx, agents[i]) })
+	f.listed = slices.Concat(listed...)
+	if !slices.ContainsFunc(f.listed, hasAnswered) {
+		return nil, listed[0][len(listed[0])-1].err
+	}
+	s := &search{observer: o, facts: f, users: map[string][]netip.AddrPort{}}
+	if err := s.findMaker(ctx); err != nil {
+		return nil, err
+	}
+	if f.maker.members == nil && !isTokenRefused(f.maker) {
+		return nil, f.maker.refusal
+	}
+	if f.maker.members == nil && f.maker.leader != "" {
+		leaderCtx, cancel := context.WithTimeout(ctx, o.settings.Timeout)
+		defer cancel()
+		f.isWarmingUp = acltoken.AskLeader(leaderCtx, f.maker.client) == nil
+	}
+	s.findTargets(ctx, addresses)
+	regions := f.regionsThatMatter()
+	o.askRegions(ctx, f.answers, regions)
+	known := len(f.answers)
+	s.findFellows(ctx, regions)
+	o.askRegions(ctx, f.answers[known:], regions)
+	f.members = f.distinctMembers()
+	return f, nil
+}
+
+var errNoName = errors.New("no server there tells its name")
+
+func hasAnswered(a *answer) bool { return a.err == nil }
+
+// isTokenRefused reports whether the agent, and not a proxy's web page, has refused to list its members.
+func isTokenRefused(a *answer) bool {
+	response, ok := errors.AsType[*nomad.APIError](a.refusal)
+	return ok && acltoken.IsRefused(response) && !reach.IsWebPage(response)
+}
+
+// askListed asks an address of the Client. If its host has several DNS records, each can be another
+// server, so it asks each of them, and the name itself only if none answers.
+func (o *observer) askListed(ctx context.Context, address string) []*answer {
+	ask := func(at string, ips ...netip.Addr) *answer {
+		return o.once(at, func(known *memory) *answer {
+			a := o.ask(ctx, at, known, askOptions{patience: o.settings.Timeout, isListed: true})
+			a.ips = ips
+			a.isRecord = at != address
+			return a
+		})
+	}
+	ips := lookUp(ctx, hostOf(address), o.settings.Timeout)
+	records := slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip.Is4() != ips[0].Is4() })
+	var answers []*answer
+	if u, err := url.Parse(address); err == nil && len(records) > 1 {
+		_, port, _ := surveyopts.SchemeAndPort(address)
+		answers = make([]*answer, len(records))
+		wait.Concurrently(len(records), survey.DefaultConcurrency, func(i int) {
+			record := *u
+			record.Host = netip.AddrPortFrom(records[i], port).String()
+			answers[i] = ask(record.String(), records[i])
+		})
+	}
+	if slices.ContainsFunc(answers, hasAnswered) {
+		return answers
+	}
+	return append(answers, ask(address, ips...))
+}
+
+// findMaker asks the servers behind the Client's addresses at their own, and chooses the maker. It must be
+// the same server that is asked and that makes the join, which a load balancer does not promise.
+func (s *search) findMaker(ctx context.Context) error {
+	var wanted []*server
+	for _, a := range s.listed {
+		for _, seen := range a.seen {
+			if m, ok := seen.self(); ok {
+				a.behind = append(a.behind, serverOf(m, a.notOneServer == nil))
+			}
+		}
+		wanted = append(wanted, a.behind...)
+	}
+	s.find(ctx, wanted)
+	var candidates []*answer
+	var why error
+	for _, a := range slices.DeleteFunc(slices.Clone(s.listed), func(a *answer) bool { return a.err != nil }) {
+		if !a.isBalanced() {
+			s.add(a)
+		}
+		own := answersOf(a.behind)
+		if len(own) == 0 && (a.notOneServer == nil || a.isBalanced() && s.acceptsUnchecked) {
+			own = []*answer{a}
+		}
+		candidates = append(candidates, own...)
+		why = cmp.Or(why, fmt.Errorf("%s: %w, and %w", a.address, a.notOneServer, cmp.Or(firstError(a.behind), errNoName)))
+	}
+	if len(candidates) == 0 {
+		return problems{fmt.Errorf("cannot tell which server would make the join: %w; %w", why, notChecked("join at any server"))}
+	}
+	i := slices.IndexFunc(candidates, func(a *answer) bool { return !a.isEmpty() && a.members != nil })
+	if i < 0 {
+		i = max(0, slices.IndexFunc(candidates, func(a *answer) bool { return !a.isEmpty() }))
+	}
+	s.maker = candidates[i]
+	s.add(s.maker)
+	return nil
+}
+
+// regionsThatMatter returns the regions of the servers that have answered, and all regions of what may be
+// two clusters. Other regions are left alone, because one that hangs would delay the join.
+func (f *facts) regionsThatMatter() []string {
+	var regions []string
+	for _, a := range f.answers {
+		switch {
+		case overlap(a.peers, f.maker.peers):
+			regions = append(regions, a.ownRegions()...)
+		case a.isEmpty():
+			regions = append(regions, a.regions...)
+		default:
+			regions = slices.Concat(regions, a.regions, f.maker.regions)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(regions)))
+}
+
+// askRegions asks each server for the Raft peers of those regions that it knows and has not listed yet.
+func (o *observer) askRegions(ctx context.Context, answers []*answer, regions []string) {
+	wait.Concurrently(len(answers), survey.DefaultConcurrency, func(i int) {
+		a := answers[i]
+		for _, region := range regions {
+			if _, ok := a.regionPeers[region]; ok || !slices.Contains(a.regions, region) {
+				continue
+			}
+			var peers []string
+			if err := o.get(ctx, a, "/v1/status/peers", url.Values{"stale": {"true"}, "region": {region}}, &peers); err != nil {
+				a.regionErr = fmt.Errorf("%s has not listed the Raft peers of the region %s: %s", a.address, show.Message(region, 100), reach.Reason(err))
+				continue
+			}
+			a.regionPeers[region] = peers
+		}
+	})
+}
+
+// findFellows asks the members that the maker and the targets list in some regions. A server does not
+// list those that died before it started, and an empty one can be a bridge to a region without a quorum.
+func (s *search) findFellows(ctx context.Context, regions []string) {
+	var wanted []*server
+	for _, lister := range s.principals() {
+		for _, m := range lister.list() {
+			isNeeded := len(lister.regionPeers[m.Region()]) == 0
+			isWanted := m.Status == nomad.StatusAlive || m.Status == nomad.StatusFailed && isNeeded
+			if isWanted && slices.Contains(regions, m.Region()) {
+				fellow := serverOf(m, !isNeeded)
+				wanted = append(wanted, fellow)
+				if isNeeded {
+					fellow.acceptsNameless = true
+					lister.needed = append(lister.needed, fellow)
+				}
+			}
+		}
+	}
+	s.find(ctx, wanted)
+}
+
+// principals returns the answers of the maker and of the targets.
+func (f *facts) principals() []*answer { return append(answersOf(f.targets), f.maker) }
