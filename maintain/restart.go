@@ -36,8 +36,9 @@ const maxCheckAge = 5 * time.Second
 // Restart goes on once the server's scheduler workers have a new start time, or it is no longer a member,
 // and the region is safe again, also after the last server. A server that has left the gossip pool, as
 // with leave_on_terminate, is joined again with the checks of [Join] if it responds at its own address.
-// No client can know that a server will stop a second time, as after "apt upgrade && shutdown -r +1", and
-// a reload that changes the number of workers looks like a restart.
+// No client can know that a server will stop a second time, as after "apt upgrade && shutdown -r +1".
+// Whatever renews the workers looks like a restart: [nomad.Agent.UpdateSchedulerConfig], or a reload that
+// changes num_schedulers or enabled_schedulers.
 //
 // Each server needs a scheduler worker. With [survey.WithUncheckedServers], one that cannot be reached at
 // its own address must respond at an address of the Client, so a single tunnel or a sticky load balancer
@@ -48,7 +49,8 @@ const maxCheckAge = 5 * time.Second
 // server, so [Remove] that first.
 //
 // It requires the ACL capabilities node:read, operator:read and agent:read, and fails if the token
-// expires. From Nomad 2.1 on, joining a server again requires agent:write.
+// expires. Before Nomad 1.11.1 it cannot use a workload identity. From Nomad 2.1 on, joining a server
+// again requires agent:write.
 func Restart(ctx context.Context, client *nomad.Client, region string, restart func(context.Context, nomad.Member) error, opts ...survey.Option) error {
 	settings, err := readSettings("Restart", client, opts)
 	switch {
@@ -103,6 +105,10 @@ type roll struct {
 	opts     []survey.Option
 	settings surveyopts.Settings
 
+	// others has a client for each server that was left when another was last replaced. The Client may
+	// list only servers that are gone by the end of the roll.
+	others []*nomad.Client
+
 	// region is the result of the last check that has passed, which ended at checkedAt.
 	region    *survey.Region
 	checkedAt time.Time
@@ -125,7 +131,9 @@ func (r *roll) begin(ctx context.Context) error {
 
 // waitUntilSafe waits until it is safe to stop one of the region's servers.
 func (r *roll) waitUntilSafe(ctx context.Context) error {
-	cluster, err := survey.LookUntilSafeToStop(ctx, []*nomad.Client{r.client}, r.opts...)
+	isListed := func(other *nomad.Client) bool { return slices.Contains(r.client.Addresses(), other.Address()) }
+	agents := append([]*nomad.Client{r.client}, slices.DeleteFunc(slices.Clone(r.others), isListed)...)
+	cluster, err := survey.LookUntilSafeToStop(ctx, agents, r.opts...)
 	if err != nil {
 		return err
 	}

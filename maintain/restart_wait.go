@@ -85,6 +85,9 @@ func (r *roll) checkReturn(ctx context.Context, server *survey.RegionServer, rea
 	}
 	_, now, err := findServer(cluster, server.Member.Name)
 	respondsAtOwnAddress := server.NotChecked == nil && (readErr == nil || acltoken.IsRefused(readErr))
+	if now.Member.ID() != server.Member.ID() {
+		r.others = others
+	}
 	switch {
 	case err != nil && listsLeader(ctx, cluster, cluster.Regions[0]):
 		return nil

@@ -60,14 +60,24 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 	if !slices.ContainsFunc(given, func(obs observation) bool { return obs.view != nil }) {
 		return nil, firstErrorWithRefusal(given)
 	}
-	raftAddresses := raftAddressesOf(snapshot{given: given}.pool())
+	pool := snapshot{given: given}.pool()
+	raftAddresses := raftAddressesOf(pool)
 	for i, obs := range given {
 		given[i].err = explainRefusal(obs, raftAddresses, true)
-		if obs.hasForeignLeader(raftAddresses) {
+		if obs.hasForeignLeader(raftAddresses) || s.isNoMembersAddress(obs, pool) {
 			given[i].ips = nil // The agent must not be taken for a server that has the same IP address.
 		}
 	}
 	return given, nil
+}
+
+// isNoMembersAddress reports whether nothing responds at a given address, and the function of WithAddress
+// returns that address for no member. It can be that of a server which has been removed.
+func (s *settings) isNoMembersAddress(obs observation, pool []nomad.Member) bool {
+	return s.Address != nil && reach.IsSilence(obs.err) && !slices.ContainsFunc(pool, func(m nomad.Member) bool {
+		direct, err := Direct(obs.client, s.Address(m), nomad.RoleServer, "")
+		return err == nil && direct.Address() == obs.address
+	})
 }
 
 // firstErrorWithRefusal returns the error of the first of several agents that have all failed. If

@@ -1,0 +1,195 @@
+//go:build linux
+
+package maintain_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
+	"github.com/nomad-go/nomad/internal/test/realcluster"
+	"github.com/nomad-go/nomad/maintain"
+	"github.com/nomad-go/nomad/nomadtest"
+	"github.com/nomad-go/nomad/survey"
+)
+
+// listing returns a Client that has the addresses of some servers.
+func (c realCluster) listing(servers ...*realcluster.Agent) *nomad.Client {
+	var addresses []string
+	for _, server := range servers {
+		addresses = append(addresses, server.URL())
+	}
+	return c.client(servers[0], nomad.WithAddresses(addresses...))
+}
+
+// After the roll, the log begins with peers that no longer exist, and a new server replays those.
+func TestSlowReplaceAllServers(t *testing.T) {
+	inEachRealSetUp(t, realcluster.Options{IsEmpty: true}, func(t *testing.T, c realCluster) {
+		servers := c.bootstrapLeavers()
+		requireJob := c.registerJob()
+		client := c.listing(servers...)
+		var added []*realcluster.Agent
+		replace := func(ctx context.Context, m nomad.Member) error {
+			current := client
+			if len(added) == 2 {
+				current = c.listing(added...) // The Client's last server is about to stop.
+			}
+			c.named(m).Stop()
+			require.NoError(t, maintain.Remove(ctx, current, m.Name, c.logging()))
+			added = append(added, c.unjoined("global", 3))
+			require.NoError(t, maintain.Join(ctx, current, serfAddrs(added[len(added)-1]), c.logging()))
+			return survey.WaitUntilSafeToStop(ctx, current, "global", c.logging(), quick)
+		}
+		require.NoError(t, maintain.Restart(within(t, 10*time.Minute), client, "global", replace, c.logging(), quick))
+		require.Len(t, added, 3)
+
+		for range 4 {
+			next := c.unjoined("global", 3)
+			require.NoError(t, c.join(next, added...))
+			requireJob(next)
+		}
+		c.requireVoters(added[0], 7)
+	})
+}
+
+func TestSlowJoinAtAddressOfMemberThatLeft(t *testing.T) {
+	inEachRealSetUp(t, realcluster.Options{IsEmpty: true}, func(t *testing.T, c realCluster) {
+		servers := c.bootstrapLeavers()
+		first, dead := servers[0], servers[2]
+		c.requireVoters(first, 3)
+		dead.Stop()
+		time.Sleep(35 * time.Second) // Gossip passes a death on for 30 s.
+		young := c.unjoined("global", 3)
+		require.NoError(t, c.join(first, young))
+		require.Eventually(t, func() bool { return len(c.peers(young)) == 3 }, time.Minute, time.Second/4)
+		time.Sleep(2 * time.Second)
+		require.NotContains(t, c.names(young), dead.Name+".global")
+
+		renamed := c.add(realcluster.Unjoined{IP: dead.IP})
+		err := c.join(young, renamed)
+		require.ErrorIs(t, err, nomad.ErrConflict)
+		assert.ErrorContains(t, err, "remove "+dead.Name)
+		if c.isSecured {
+			refused := c.client(first, nomad.WithToken(nomadtest.UnknownToken))
+			require.ErrorIs(t, maintain.Join(within(t, 5*time.Second), refused, serfAddrs(renamed)), nomad.ErrPermissionDenied)
+		}
+		require.NotContains(t, c.names(first), renamed.Name+".global")
+
+		err = c.join(renamed, young)
+		require.ErrorIs(t, err, nomad.ErrConflict)
+		assert.ErrorContains(t, err, "remove "+dead.Name)
+		assert.Equal(t, c.isSecured, slices.Contains(c.names(first), renamed.Name+".global"), "with ACLs, only the join shows it")
+	})
+}
+
+// It replaces the resolver, and so does not run in parallel with other tests.
+func TestSlowJoinStartsNoSecondCluster(t *testing.T) {
+	usual := reach.LookupHost
+	t.Cleanup(func() { reach.LookupHost = usual })
+	reach.LookupHost = func(_ context.Context, host string) (ips []netip.Addr, _ error) {
+		for label := range strings.SplitSeq(strings.TrimSuffix(host, ".test"), ".") {
+			ips = append(ips, netip.MustParseAddr(strings.ReplaceAll(label, "-", ".")))
+		}
+		return ips, nil
+	}
+	for name, isSecured := range map[string]bool{"plain": false, "secured": true} {
+		t.Run(name, func(t *testing.T) {
+			c := startRealWith(t, realcluster.Options{}, isSecured)
+			old := c.Servers()[0]
+			requireJob := c.registerJob()
+			fresh := []*realcluster.Agent{c.unjoined("global", 3), c.unjoined("global", 3), c.unjoined("global", 3)}
+
+			balanced, _ := c.balancer(append(fresh, old)...)
+			onlyFresh := survey.WithAddress(func(m nomad.Member) string {
+				if i := slices.IndexFunc(fresh, func(a *realcluster.Agent) bool { return a.IP == m.Addr.String() }); i >= 0 {
+					return fresh[i].URL()
+				}
+				return ""
+			})
+			require.ErrorIs(t, maintain.Join(within(t, 5*time.Second), balanced, serfAddrs(fresh...), onlyFresh), survey.ErrNotChecked)
+			require.ErrorIs(t, maintain.Join(within(t, 5*time.Second), c.client(fresh[0]), serfAddrs(append(fresh, old)...), closedPort), survey.ErrNotChecked)
+			require.Empty(t, slices.Concat(c.peers(fresh[0]), c.peers(fresh[1]), c.peers(fresh[2])))
+
+			host := strings.NewReplacer(".", "-", " ", ".").Replace(fmt.Sprint(fresh[0].IP, " ", fresh[1].IP, " ", fresh[2].IP, " ", old.IP)) + ".test"
+			named := c.client(old, nomad.WithAddress(strings.Replace(old.URL(), old.IP, host, 1)))
+			require.NoError(t, maintain.Join(within(t, time.Minute), named, serfAddrs(fresh...), c.logging()))
+			c.requireVoters(old, 6)
+			requireJob(fresh[0])
+		})
+	}
+}
+
+// With ACLs, the token does not exist before the bootstrap.
+func TestSlowSameBootScriptOnAllServers(t *testing.T) {
+	t.Parallel()
+	for name, token := range map[string]string{"with a token": realcluster.Token, "without a token": ""} {
+		t.Run(name, func(t *testing.T) {
+			inEachRealSetUp(t, realcluster.Options{IsEmpty: true}, func(t *testing.T, c realCluster) {
+				var servers []*realcluster.Agent
+				for range 5 {
+					servers = append(servers, c.unjoined("global", 3))
+				}
+				late := servers[4]
+				late.Stop()
+				for range 2 {
+					var scripts sync.WaitGroup
+					for _, server := range servers {
+						scripts.Go(func() {
+							client := c.client(server, nomad.WithToken(token))
+							if !server.IsRunning() {
+								time.Sleep(3 * time.Second)
+								assert.NoError(t, server.Start())
+								_, err := client.Do(t.Context(), &nomad.Request{Path: "/v1/regions"}, nil)
+								assert.NoError(t, err)
+							}
+							assert.NoError(t, maintain.Join(within(t, time.Minute), client, serfAddrs(servers...), c.logging()), server.Name)
+						})
+					}
+					scripts.Wait()
+				}
+				require.NoError(t, c.BootstrapACLs(t.Context()))
+				c.requireVoters(late, 5)
+			})
+		})
+	}
+}
+
+// A wrapper plays the rule of Nomad 2.1, by which a join needs a token that the server knows.
+func TestSlowRebuildWhereOwnJoinIsRefused(t *testing.T) {
+	c := startReal(t, true)
+	servers := c.bootstrapLeavers()
+	first, old := servers[0], servers[2]
+	c.requireVoters(first, 3)
+	var refusals atomic.Int32
+	client := c.client(first, nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			if r.URL.Path != "/v1/agent/join" || r.URL.Hostname() != old.IP {
+				return next.RoundTrip(r)
+			}
+			refusals.Add(1)
+			header := http.Header{"Vary": {"Accept-Encoding"}}
+			return &http.Response{StatusCode: 403, Header: header, Body: io.NopCloser(strings.NewReader("Permission denied")), Request: r}, nil
+		})
+	}))
+	old.Stop()
+	require.NoError(t, maintain.Remove(within(t, 3*time.Minute), client, old.Name, c.logging()))
+	rebuilt := c.add(realcluster.Unjoined{IP: old.IP, Name: old.Name})
+	began := time.Now()
+	require.NoError(t, maintain.Join(within(t, time.Minute), client, serfAddrs(rebuilt), c.logging()))
+	t.Log("the join took", time.Since(began))
+	require.NotZero(t, refusals.Load())
+	c.requireVoters(first, 3)
+}
