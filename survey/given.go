@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/acltoken"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/transport"
 )
@@ -84,12 +85,16 @@ func (s *settings) isNoMembersAddress(obs observation, pool []nomad.Member) bool
 // another agent has refused the request, the message says so too, because the first one may merely
 // be down. The result matches only the first error, which decides whether a caller keeps waiting.
 func firstErrorWithRefusal(given []observation) error {
-	first := given[0].err
+	err := given[0].err
 	i := slices.IndexFunc(given, func(obs observation) bool { return errors.Is(obs.err, nomad.ErrPermissionDenied) })
-	if i <= 0 {
-		return first
+	if i > 0 {
+		err = fmt.Errorf("%w; %s: %s", err, given[i].address, shortReason(given[i].err))
 	}
-	return fmt.Errorf("%w; %s: %s", first, given[i].address, shortReason(given[i].err))
+	// After a restart, a server knows only the tokens of its last snapshot until there is a leader.
+	if i >= 0 && given[i].knowsLeader == No && acltoken.IsSet(given[i].client) {
+		return fmt.Errorf("%w; but that agent knows no leader, and can refuse a valid token until its region has a quorum", err)
+	}
+	return err
 }
 
 // probeGivenInAnyRegion asks a given agent whose region is not known yet. Nomad's certificates are

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -34,5 +35,23 @@ func TestRemove(t *testing.T) {
 		matches(t, got.log, `^nomadops: cannot tell whether server-4.global has stopped: .* use -all-checked=false$`)
 		got = run(t, agent, "remove", "-json", "-all-checked=false", "server-4")
 		assert.Equal(t, result{0, `{"name":"server-4","result":"removed"}` + "\n", ""}, got)
+	})
+}
+
+// After a power cut, a server without a quorum knows only the tokens of its last snapshot.
+func TestRefusedTokenWithoutLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
+		agent := cluster.Agent("server-1")
+		for _, hasLeader := range []bool{true, false} {
+			for _, args := range [][]string{{"status", "-token", nomadtest.UnknownToken}, {"remove", "-token", nomadtest.UnknownToken, "server-3"}} {
+				got := run(t, agent, args...)
+				assert.Equal(t, 2, got.code)
+				assert.Equal(t, !hasLeader, strings.Contains(got.log, "that agent knows no leader"), got.log)
+			}
+			cluster.Agent("server-2").Stop()
+			cluster.Agent("server-3").Stop()
+		}
+		assert.NotContains(t, run(t, agent, "status").log, "knows no leader", "there is no token to refuse")
 	})
 }
