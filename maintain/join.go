@@ -46,7 +46,7 @@ import (
 // gossip key. When the context ends, the error wraps the context's error and the last reason for waiting.
 //
 // It requires the ACL capability node:read and, from Nomad 2.1 on, agent:write. A token that the
-// Client's servers refuse although they have a leader adds no Raft peer ([nomad.ErrPermissionDenied]).
+// Client's servers refuse although they have a leader adds no server ([nomad.ErrPermissionDenied]).
 // Without a token, names and IDs are not compared, and Join waits until the servers are Raft peers.
 func Join(ctx context.Context, client *nomad.Client, addresses []string, opts ...survey.Option) error {
 	settings, err := readSettings("Join", client, opts)

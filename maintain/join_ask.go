@@ -174,6 +174,8 @@ func (o *observer) findResponders(ctx context.Context, a *answer, known *memory,
 		maps.DeleteFunc(found, func(key string, _ *answer) bool { return again[key] == nil })
 		if len(found) > 1 {
 			known.notOneServer = errSeveralServers
+			// The peers that follow a refusal can come from another server, so all are sampled again.
+			maps.Copy(known.seen, o.probe(ctx, a.client, false))
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(known.seen)) {
@@ -182,8 +184,7 @@ func (o *observer) findResponders(ctx context.Context, a *answer, known *memory,
 	return nil
 }
 
-// failedProbe is the key of the probes that have failed.
-const failedProbe = ""
+const failedProbe = "" // failedProbe is the key of the probes that have failed.
 
 // probe asks an address on several new connections. Servers differ by their names, or else by their
 // peers, and all failed probes together count as one more server.

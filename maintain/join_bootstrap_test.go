@@ -181,6 +181,11 @@ func TestJoinWithRefusedToken(t *testing.T) {
 			l.requireRefused(l.join(l.old.Client(nomad.WithToken(token)), l.urls(), fresh), nomad.ErrPermissionDenied, "cannot compare its name and ID")
 		}
 	}, nomadtest.ACLs())
+	inLab(t, "Raft feeds a server at a crashed member's address", func(l lab) {
+		fresh := l.empty("fresh")
+		l.showPeers(fresh, l.Leader().RPCAddr(), peersOf(l.old)...)
+		l.requireRefused(l.join(l.old.Client(unknown), l.urls(), fresh), nomad.ErrPermissionDenied, "cannot compare its name and ID")
+	}, nomadtest.ACLs())
 	inLab(t, "it is not valid before the first bootstrap", func(l lab) {
 		fresh := l.empties(5)
 		for _, server := range fresh {

@@ -101,8 +101,7 @@ func (f *facts) ownJoins() []step {
 // namelessListed returns the Client's servers that are empty and refuse the token.
 func (f *facts) namelessListed() []*answer {
 	return slices.DeleteFunc(slices.Clone(f.listed), func(a *answer) bool {
-		isAlone := a.isEmpty() && len(a.regions) == 1
-		return cmp.Or(a.err, a.notOneServer) != nil || a.isRecord || !isAlone || !isTokenRefused(a)
+		return cmp.Or(a.err, a.notOneServer) != nil || a.isRecord || hasData(a) || !isTokenRefused(a)
 	})
 }
 
@@ -121,7 +120,7 @@ func (f *facts) whyNotJoin(t *server) error {
 	case f.acceptsUnchecked:
 	case unasked != nil:
 		return fmt.Errorf("cannot ask the server whether it is another cluster: %w; %w", unasked, f.advice())
-	case t.answer.sharesPeer(f.maker):
+	case t.answer.sharesPeer(f.maker) && !t.isCutOff:
 	case hasData(t.answer) && f.doubt() != nil:
 		return fmt.Errorf("cannot tell whether it is another cluster: %w; %w", f.doubt(), f.advice())
 	case f.refusesToken() && overlap(t.answer.regions, f.maker.regions):

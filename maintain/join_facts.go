@@ -30,8 +30,7 @@ type past struct {
 	joins map[string]joinResult
 	tried map[string]bool // tried has the steps that were taken since the last pause.
 
-	// hasJoinedEmpties is set once two empty servers were joined, as in a first bootstrap.
-	hasJoinedEmpties bool
+	hasJoinedEmpties bool // hasJoinedEmpties is set once two empty servers were joined, as in a bootstrap.
 }
 
 // A joinResult sums up the joins that were tried for one server.
@@ -90,8 +89,9 @@ type server struct {
 	isOptional      bool           // isOptional is set if the server is not worth the whole timeout.
 	acceptsNameless bool
 
-	answer *answer // answer is nil if err is set.
-	err    error
+	answer   *answer // answer is nil if err is set.
+	err      error
+	isCutOff bool // isCutOff is set if it is nameless and has the cluster's peers, but cannot reach the leader.
 }
 
 // isAt reports whether a member gossips at the server's address.

@@ -159,12 +159,14 @@ func (s *search) mayBeServer(ctx context.Context, t *server, a *answer) bool {
 	if isGuessed := s.settings.Address == nil || slices.Contains(s.listed, a); isGuessed && s.hasNeighbor(t) {
 		return false
 	}
+	t.isCutOff = true // Raft feeds whatever runs at a peer's address, but only a member reaches the leader.
 	if a.leader == "" {
 		return true // A server without a leader would take 5 s to report its health.
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	health, _ := a.client.Agent.Health(ctx)
+	t.isCutOff = !health.OK()
 	return health == nil || health.Server != nil
 }
 

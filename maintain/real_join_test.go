@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/realcluster"
 	"github.com/nomad-go/nomad/maintain"
+	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
 )
 
@@ -204,6 +205,12 @@ func TestSlowJoinAtCrashedServersAddress(t *testing.T) {
 				err := c.join(leader, renamed)
 				t.Log(err)
 				require.ErrorIs(t, err, nomad.ErrConflict)
+				if c.isSecured && expect > 1 {
+					require.Eventually(t, func() bool { return len(c.peers(renamed)) > 0 }, time.Minute, time.Second/4)
+					refused := c.client(leader, nomad.WithToken(nomadtest.UnknownToken))
+					require.ErrorIs(t, maintain.Join(within(t, 5*time.Second), refused, serfAddrs(renamed)), nomad.ErrPermissionDenied)
+				}
+				require.Len(t, c.names(leader), 3)
 				renamed.Kill()
 				requireJob(followers[1])
 			})
