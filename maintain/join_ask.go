@@ -172,6 +172,9 @@ func (o *observer) findResponders(ctx context.Context, a *answer, known *memory,
 		again := o.probe(ctx, a.client, asksName)
 		maps.Copy(known.seen, again)
 		maps.DeleteFunc(found, func(key string, _ *answer) bool { return again[key] == nil })
+		if slices.ContainsFunc(slices.Collect(maps.Values(found)), func(seen *answer) bool { return seen.members != nil }) {
+			found = again // A server keeps its name, so whatever else has responded is another one.
+		}
 		if len(found) > 1 {
 			known.notOneServer = errSeveralServers
 			// The peers that follow a refusal can come from another server, so all are sampled again.

@@ -51,7 +51,7 @@ func (a *answer) isOwnOnlyPeer() bool {
 		return reach.RaftAddress(self) == a.peers[0]
 	}
 	host, _, _ := net.SplitHostPort(a.peers[0])
-	return hostOf(a.address) == host || a.leader == a.peers[0]
+	return urlOf(a.address).Hostname() == host || a.leader == a.peers[0]
 }
 
 // hasTakenPeersAddress reports whether one is a cluster of its own at the Raft address of a dead peer of

@@ -81,9 +81,8 @@ type server struct {
 	// empty if this machine cannot resolve the host.
 	ips []netip.Addr
 
-	// given is the address that Join was given for a target, and is empty for other servers. joinAddress
-	// is the same, unless that address has several servers.
-	given, joinAddress string
+	given       string // given is the address that Join was given for a target, and is empty for other servers.
+	joinAddress string // joinAddress is the same, unless that address has several servers.
 
 	forms           []nomad.Member // forms has the members from which to guess its HTTP address.
 	isOptional      bool           // isOptional is set if the server is not worth the whole timeout.
@@ -124,10 +123,10 @@ func firstError(servers []*server) (err error) {
 	return err
 }
 
-// hostOf returns the host of an HTTP address, which is empty for a unix socket.
-func hostOf(address string) string {
+// urlOf parses the address of a Client, which is always valid.
+func urlOf(address string) *url.URL {
 	u, _ := url.Parse(address)
-	return cmp.Or(u, new(url.URL)).Hostname()
+	return cmp.Or(u, new(url.URL))
 }
 
 func (a *answer) isEmpty() bool { return len(a.peers) == 0 }

@@ -57,8 +57,6 @@ func (o *observer) observe(ctx context.Context, addresses []string, p past) (*fa
 	return f, nil
 }
 
-var errNoName = errors.New("no server there tells its name")
-
 func hasAnswered(a *answer) bool { return a.err == nil }
 
 // isTokenRefused reports whether the agent, and not a proxy's web page, has refused to list its members.
@@ -78,14 +76,14 @@ func (o *observer) askListed(ctx context.Context, address string) []*answer {
 			return a
 		})
 	}
-	ips := lookUp(ctx, hostOf(address), o.settings.Timeout)
+	ips := lookUp(ctx, urlOf(address).Hostname(), o.settings.Timeout)
 	records := slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return ip.Is4() != ips[0].Is4() })
 	var answers []*answer
-	if u, err := url.Parse(address); err == nil && len(records) > 1 {
+	if len(records) > 1 {
 		_, port, _ := surveyopts.SchemeAndPort(address)
 		answers = make([]*answer, len(records))
 		wait.Concurrently(len(records), survey.DefaultConcurrency, func(i int) {
-			record := *u
+			record := urlOf(address)
 			record.Host = netip.AddrPortFrom(records[i], port).String()
 			answers[i] = ask(record.String(), records[i])
 		})
@@ -120,7 +118,7 @@ func (s *search) findMaker(ctx context.Context) error {
 			own = []*answer{a}
 		}
 		candidates = append(candidates, own...)
-		why = cmp.Or(why, fmt.Errorf("%s: %w, and %w", a.address, a.notOneServer, cmp.Or(firstError(a.behind), errNoName)))
+		why = cmp.Or(why, fmt.Errorf("%s: %w, and %w", a.address, a.notOneServer, cmp.Or(firstError(a.behind), errors.New("no server there tells its name"))))
 	}
 	if len(candidates) == 0 {
 		return problems{fmt.Errorf("cannot tell which server would make the join: %w; %w", why, notChecked("join at any server"))}
