@@ -84,7 +84,7 @@ func serveRawWith(t *testing.T, scheme string, respond func(conn int, method str
 }
 
 func dispatch(ctx context.Context, client *nomad.Client, body any) error {
-	_, err := client.Do(ctx, &nomad.Request{Method: http.MethodPut, Path: "/v1/job/pay/dispatch", Body: body}, nil)
+	_, err := client.Do(ctx, &nomad.Request{Method: http.MethodPost, Path: "/v1/job/pay/dispatch", Body: body}, nil)
 	return err
 }
 
@@ -99,7 +99,7 @@ func TestChangeAtFullAgent(t *testing.T) {
 				return done
 			})
 			assert.NoError(t, dispatch(t.Context(), client, io.MultiReader(strings.NewReader("a body that can be read once"))))
-			assert.Equal(t, "OPTIONS OPTIONS OPTIONS PUT", methods())
+			assert.Equal(t, "OPTIONS OPTIONS OPTIONS POST", methods())
 		})
 	}
 	inBubble(t, "all connections are refused: the change is never sent", func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestChangeAtFullAgent(t *testing.T) {
 	inBubble(t, "all connections are closed without a word: the change is sent once, and its outcome is unknown", func(t *testing.T) {
 		client, methods := serveRaw(t, func(int, string) string { return "" })
 		assert.ErrorIs(t, dispatch(t.Context(), client, nil), nomad.ErrOutcomeUnknown)
-		assert.Equal(t, "OPTIONS OPTIONS OPTIONS PUT", methods())
+		assert.Equal(t, "OPTIONS OPTIONS OPTIONS POST", methods())
 	})
 	inBubble(t, "a proxy drops each ping: the change succeeds", func(t *testing.T) {
 		client, _ := serveRaw(t, func(_ int, method string) string {
@@ -145,7 +145,7 @@ func TestChangeWithoutTLS(t *testing.T) {
 	}
 }
 
-// TestFirstPUTWithoutTLS has the ping that shows whether an address belongs to nginx.
+// TestFirstPUTWithoutTLS has the ping that shows whether the address of a test belongs to a proxy.
 func TestFirstPUTWithoutTLS(t *testing.T) {
 	for name, test := range map[string]struct {
 		first, ping string // the responses on the first connection, and to the pings on the others
@@ -154,7 +154,7 @@ func TestFirstPUTWithoutTLS(t *testing.T) {
 		"an agent":                 {done, done, "OPTIONS PUT PUT"},
 		"a full agent":             {tooMany, done, "OPTIONS OPTIONS PUT PUT"},
 		"a proxy that refuses it":  {badRequest, done, "OPTIONS PUT PUT"},
-		"a proxy that drops pings": {"", "", "OPTIONS OPTIONS OPTIONS PUT PUT"},
+		"a proxy that drops pings": {"", "", "OPTIONS PUT PUT"},
 	} {
 		inBubble(t, name, func(t *testing.T) {
 			client, methods := serveRawWith(t, "http", func(conn int, method string) string {
@@ -166,10 +166,70 @@ func TestFirstPUTWithoutTLS(t *testing.T) {
 				}
 				return done
 			})
-			require.NoError(t, dispatch(t.Context(), client, nil))
+			require.NoError(t, put(t.Context(), client))
 			time.Sleep(time.Minute)
-			require.NoError(t, dispatch(t.Context(), client, nil))
+			require.NoError(t, put(t.Context(), client))
 			assert.Equal(t, test.want, methods())
+		})
+	}
+}
+
+func put(ctx context.Context, client *nomad.Client) error {
+	_, err := client.Do(ctx, &nomad.Request{Method: http.MethodPut, Path: "/v1/job/pay/dispatch"}, nil)
+	return err
+}
+
+func TestFirstPUTAfterUnansweredPing(t *testing.T) {
+	for name, test := range map[string]struct {
+		timeout, wantTook time.Duration
+		wantErr           error
+		wantMethods       string
+	}{
+		"the write follows": {time.Minute, 2 * time.Second, nil, "OPTIONS PUT"},
+		"the call ends":     {time.Second, time.Second, context.DeadlineExceeded, "OPTIONS"},
+	} {
+		inBubble(t, name, func(t *testing.T) {
+			client, methods := serveRawWith(t, "http", func(_ int, method string) string {
+				if method == http.MethodOptions {
+					<-t.Context().Done()
+				}
+				return done
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
+			defer cancel()
+			began := time.Now()
+			err := put(ctx, client)
+			assert.ErrorIs(t, err, test.wantErr)
+			assert.NotErrorIs(t, err, nomad.ErrOutcomeUnknown)
+			assert.Equal(t, test.wantTook, time.Since(began))
+			assert.Equal(t, test.wantMethods, methods())
+		})
+	}
+}
+
+func TestFirstPUTUsesConnectionOfPing(t *testing.T) {
+	for _, scheme := range []string{"http", "https"} {
+		inBubble(t, scheme, func(t *testing.T) {
+			client, methods := serveRawWith(t, scheme, func(conn int, _ string) string {
+				assert.Zero(t, conn)
+				return "HTTP/1.1 200 OK\r\nX-Nomad-Index: 7\r\nContent-Length: 2\r\n\r\nok"
+			})
+			require.NoError(t, put(t.Context(), client))
+			assert.Equal(t, "OPTIONS PUT", methods())
+		})
+	}
+}
+
+func TestNoPingAfterServerHeader(t *testing.T) {
+	for header, want := range map[string]string{"Server": "OPTIONS POST POST", "Other": "OPTIONS POST OPTIONS POST"} {
+		inBubble(t, header, func(t *testing.T) {
+			client, methods := serveRaw(t, func(int, string) string {
+				return strings.Replace(done, "\r\n", "\r\n"+header+": gateway\r\n", 1)
+			})
+			require.NoError(t, dispatch(t.Context(), client, nil))
+			time.Sleep(time.Minute) // The next write needs a new connection.
+			require.NoError(t, dispatch(t.Context(), client, nil))
+			assert.Equal(t, want, methods())
 		})
 	}
 }
@@ -182,7 +242,7 @@ func TestPings(t *testing.T) {
 			require.NoError(t, dispatch(t.Context(), client, nil))
 			time.Sleep(ms)
 		}
-		assert.Equal(t, "OPTIONS PUT PUT PUT", methods())
+		assert.Equal(t, "OPTIONS POST POST POST", methods())
 	})
 	for _, method := range []string{http.MethodPost, http.MethodDelete, http.MethodPatch} {
 		inBubble(t, "there is one before a "+method, func(t *testing.T) {
@@ -198,7 +258,7 @@ func TestPings(t *testing.T) {
 		require.NoError(t, err)
 		time.Sleep(ms)
 		require.NoError(t, dispatch(t.Context(), client, nil))
-		assert.Equal(t, "GET PUT", methods())
+		assert.Equal(t, "GET POST", methods())
 	})
 	inBubble(t, "a change is not sent if its ping gets no response", func(t *testing.T) {
 		client, methods := serveRaw(t, func(int, string) string {
@@ -222,7 +282,7 @@ func TestPauseAfterPing(t *testing.T) {
 		})
 		trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { time.Sleep(time.Second) }}
 		assert.NoError(t, dispatch(httptrace.WithClientTrace(t.Context(), trace), client, nil))
-		assert.Equal(t, "OPTIONS PUT", methods())
+		assert.Equal(t, "OPTIONS POST", methods())
 	})
 }
 
@@ -244,7 +304,7 @@ func TestChangeThroughProxy(t *testing.T) {
 				return test.change
 			})
 			assert.ErrorIs(t, dispatch(t.Context(), client, nil), test.want)
-			assert.Equal(t, "OPTIONS PUT", methods())
+			assert.Equal(t, "OPTIONS POST", methods())
 		})
 	}
 }

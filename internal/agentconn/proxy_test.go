@@ -209,35 +209,3 @@ func TestIdleTimeoutOfProxy(t *testing.T) {
 		})
 	}
 }
-
-// Only a ping that a proxy passes on can show which server is behind it.
-func TestPingThroughProxy(t *testing.T) {
-	targets := make(chan string, 2)
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		targets <- r.Method + " " + r.RequestURI
-		w.Header().Set("Server", "nginx")
-	}))
-	server.Config.DisableGeneralOptionsHandler = true
-	server.Start()
-	defer server.Close()
-	address := server.Listener.Addr().String()
-
-	for proxy, want := range map[*url.URL][]string{
-		{Scheme: "http", Host: address}:       {"OPTIONS http://agent.test:4646", "POST http://agent.test:4646/v1/jobs"},
-		startProxy(t, "socks5", nil, address): {"OPTIONS *", "POST /v1/jobs"},
-	} {
-		transport := &http.Transport{DialContext: new(net.Dialer).DialContext, Proxy: http.ProxyURL(proxy)}
-		pool := agentconn.New(transport, func(string) *tls.Config { return new(tls.Config) }, 4)
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://agent.test:4646/v1/jobs", nil)
-		require.NoError(t, err)
-		res, err := pool.Send(req, func(server string) (string, error) {
-			assert.Equal(t, "nginx", server)
-			return http.MethodPost, nil
-		})
-		require.NoError(t, err)
-		res.Body.Close()
-		pool.Close()
-		require.Len(t, targets, 2)
-		assert.Equal(t, want, []string{<-targets, <-targets})
-	}
-}

@@ -24,11 +24,22 @@ type Ticket struct {
 	// gives up on a full agent after maxWaitAlternative.
 	SkipsQueue bool
 
+	Ping PingPolicy
+
 	state atomic.Int32
 
 	// awaitsTurn is set while the request's dial is waiting for its turn at a full agent.
 	awaitsTurn atomic.Bool
 }
+
+// A PingPolicy says which new connections are pinged before they carry a write.
+type PingPolicy int
+
+// PingWithTLS is the default.
+const (
+	PingWithTLS PingPolicy = iota
+	PingNever
+)
 
 // A Ticket goes from unused to queued, and then to either sent or withdrawn. It never returns to an
 // earlier state.

@@ -193,7 +193,7 @@ func TestAgentEndsDuringProbes(t *testing.T) {
 	for lost, want := range map[int]error{5: nomad.ErrOutcomeUnknown, 1000: nil} {
 		synctest.Test(t, func(t *testing.T) {
 			agent := roundTripFunc(func(r *http.Request) (*http.Response, error) {
-				if r.Method == http.MethodPut {
+				if r.Method == http.MethodPost {
 					return &http.Response{StatusCode: 200, Header: http.Header{"Vary": {"Accept-Encoding"}, "X-Nomad-Index": {"0"}}, Body: http.NoBody}, nil
 				}
 				lost--

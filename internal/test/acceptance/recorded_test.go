@@ -96,9 +96,8 @@ func replay(t *testing.T, x wire.Exchange, known bool) (any, error) {
 	}
 	client := agent(t, func(w http.ResponseWriter, r *http.Request) {
 		// Agents treat PUT and POST the same.
-		if x.Method != http.MethodPost || r.Method != http.MethodPut {
-			assert.Equal(t, x.Method, r.Method)
-		}
+		asPUT := strings.NewReplacer(http.MethodPost, http.MethodPut).Replace
+		assert.Equal(t, asPUT(x.Method), asPUT(r.Method))
 		if x.Endpoint() == "monitor" && r.URL.Path == "/v1/agent/self" { // requested after an empty log
 			http.Error(w, "Permission denied", http.StatusForbidden)
 			return

@@ -2,10 +2,12 @@ package simulation
 
 import (
 	"cmp"
+	"net/http"
 	"time"
 )
 
-// proxy handles a request at a layer-7 proxy, which never sends a request twice.
+// proxy handles a request at a layer-7 proxy. In every other scenario it is like nginx, which sends
+// a PUT to another server if the first one does not respond. It never sends any other request twice.
 func (w *world) proxy(h host, r *request) reply {
 	backends := w.backends(w.now())
 	switch key := r.http.Header.Get("X-Key"); {
@@ -20,7 +22,14 @@ func (w *world) proxy(h host, r *request) reply {
 	if len(backends) > 0 {
 		replies := make(chan reply, 1)
 		backend := choose(r.choice/2, backends...)
-		w.running.Go(func() { replies <- w.agent(backend, r) })
+		repeats := w.repeatsPUT() && r.http.Method == http.MethodPut && r.is(write)
+		w.running.Go(func() {
+			rep := w.agent(backend, r)
+			if rep.status == 0 && repeats {
+				rep = w.agent(choose(r.choice/2+1, backends...), r)
+			}
+			replies <- rep
+		})
 		select {
 		case rep = <-replies:
 		case <-time.After(w.proxyTimeout):
@@ -37,6 +46,9 @@ func (w *world) proxy(h host, r *request) reply {
 	}
 	return w.mayLose(h, r, rep)
 }
+
+// repeatsPUT reports whether the scenario's proxy is like nginx.
+func (s *scenario) repeatsPUT() bool { return s.seed/uint64(len(setups))%2 == 0 }
 
 // errorPage returns the proxy's page for a status of 500 or above.
 func (w *world) errorPage(status int) reply {

@@ -84,7 +84,7 @@ var writesOfNomad = map[string]string{
 	"/v1/volumes/snapshot":                       "",
 }
 
-// TestPOSTOnRealServers sends each write with both methods. If the Client sends it to nginx as a POST,
+// TestPOSTOnRealServers sends each write with both methods. If the Client sends it as a POST,
 // Nomad must treat both alike. If the Client keeps the PUT, Nomad must refuse the POST.
 func TestPOSTOnRealServers(t *testing.T) {
 	if nomadBinary == "" {
@@ -97,9 +97,6 @@ func TestPOSTOnRealServers(t *testing.T) {
 	require.NoError(t, err)
 	direct := &http.Client{Transport: new(http.Transport)}
 	defer direct.CloseIdleConnections()
-	nginx := agentBehind(t, "nginx")
-	client := nginx.client(t).HTTPClient()
-	get(t, client, nginx.URL+"/v1/jobs")
 
 	const refusal = "Invalid method" // Its status is not always 405.
 	for path, body := range writesOfNomad {
@@ -119,10 +116,8 @@ func TestPOSTOnRealServers(t *testing.T) {
 		putStatus, putMessage := ask(http.MethodPut)
 		postStatus, postMessage := ask(http.MethodPost)
 
-		_, _, err := send(t, client, http.MethodPut, nginx.URL+path, strings.NewReader(body), nil)
-		require.NoError(t, err, path)
 		switch {
-		case nginx.last(t).Method == http.MethodPut:
+		case methodSent(t, "http://10.0.0.1:4646", http.MethodPut, path) == http.MethodPut:
 			assert.Equal(t, refusal, postMessage, "%s can be sent as a POST", path)
 			assert.NotEqual(t, refusal, putMessage, path)
 		case putMessage == refusal:

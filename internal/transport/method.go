@@ -1,0 +1,62 @@
+package transport
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// This file keeps proxies from sending a write twice. By default, nginx repeats a PUT at another server
+// if the first one fails, and a response need not show that it has passed through nginx. nginx does not
+// repeat a POST, and nearly all of Nomad's endpoints accept both methods.
+
+const (
+	// The servers of packages httptest and nomadtest have ports from minTestPort up.
+	minTestPort = 10000
+
+	// pingTimeout limits how long a first write waits to learn whether its address leads to a proxy.
+	pingTimeout = 2 * time.Second
+)
+
+// isSaferAsPOST reports whether the request is a PUT that must not run twice, and that Nomad also
+// accepts as a POST.
+func (r *request) isSaferAsPOST() bool {
+	if r.original.Method != http.MethodPut || r.repeat == always {
+		return false
+	}
+	return strings.HasPrefix(r.path, "/v1/") && !r.route.requiresPUT
+}
+
+// mayBeFake reports whether an address may belong to the fake agent of a test, which often insists on
+// PUT. A tunnel to a proxy can have the same kind of address, so one that has never responded is pinged.
+func (t *Transport) mayBeFake(ctx context.Context, to *agent) bool {
+	if port, _ := strconv.Atoi(to.url.Port()); port < minTestPort || !to.isOnThisMachine() {
+		return false
+	}
+	if t.conns.pool != nil && to.respondedAt.Load() == 0 {
+		t.pingOnce(ctx, to)
+	}
+	return !to.hasServerHeader.Load()
+}
+
+// pingOnce pings an address unless it has already answered a ping, and records whether the response has
+// the header Server. A failure is ignored, because the write reports it if it recurs.
+func (t *Transport) pingOnce(call context.Context, to *agent) {
+	// The ping does not get the values of the call's context, because the caller's trace is among them.
+	ctx, cancel := context.WithTimeout(t.conns.lifetime, pingTimeout)
+	defer cancel()
+	defer context.AfterFunc(call, cancel)()
+	select {
+	case to.pingTurn <- struct{}{}:
+		defer func() { <-to.pingTurn }()
+	case <-ctx.Done():
+		return
+	}
+	if !to.hasAnsweredPing {
+		header, err := t.conns.pool.Ping(ctx, to.url, t.config.ServerName)
+		to.hasAnsweredPing = err == nil
+		to.hasServerHeader.CompareAndSwap(false, header["Server"] != nil)
+	}
+}
