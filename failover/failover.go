@@ -36,7 +36,9 @@ import (
 // Every field of config has the same meaning as for [api.NewClient]. An option that sets addresses
 // replaces config.Address. [nomad.WithNamespace], [nomad.WithRegion] and [nomad.WithToken] are refused
 // with [nomad.ErrInvalidArgument] if config has another value, and so is a namespace that Nomad cannot
-// have. Like the official client, the result asks for compressed responses. On a fast network,
+// have. The token in the file of [nomad.WithTokenFile] takes precedence over config.SecretID.
+//
+// Like the official client, the result asks for compressed responses. On a fast network,
 // [nomad.WithCompression](false) makes it several times faster. A file that config.TLSConfig names can
 // have up to 4 MiB.
 //
@@ -107,6 +109,9 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 		return nil, err
 	}
 	if conf.SecretID != "" {
+		// The file takes precedence, because a program often does not know that its config has a token.
+		conf.SecretID = cmp.Or(client.HTTPClient().Transport.(optionPolicy).TokenOfFile(), conf.SecretID)
+
 		// The official client adds its token to each request. Report now if they would all be refused.
 		if _, err := client.With(nomad.WithToken("placeholder")); err != nil {
 			client.Close()

@@ -57,7 +57,6 @@ func TestOptionsBesideConfig(t *testing.T) {
 		"defaults for FromEnvironment": {
 			own, []nomad.Option{nomad.WithNamespace("a"), nomad.WithRegion("b"), nomad.WithToken("c"), nomad.FromEnvironment()},
 		},
-		"a token file": {own, []nomad.Option{nomad.WithToken("former"), nomad.WithTokenFile(writeFile(t, []byte("renewed")))}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := startAgent(t)
@@ -66,6 +65,34 @@ func TestOptionsBesideConfig(t *testing.T) {
 			r := a.last("/v1/jobs")
 			if got, want := r.URL.RawQuery+" "+r.Header.Get("X-Nomad-Token"), "namespace=prod&region=eu own"; got != want {
 				t.Errorf("query and token = %q; want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestTokenFileBesideConfig(t *testing.T) {
+	setTaskVariables(t)
+	file := nomad.WithTokenFile(writeFile(t, []byte("secret-of-file\n")))
+	for name, test := range map[string]struct {
+		opts []nomad.Option
+		want string
+	}{
+		"no file":                       {nil, "secret-of-task"},
+		"a file":                        {[]nomad.Option{file}, "secret-of-file"},
+		"after WithToken":               {[]nomad.Option{nomad.WithToken("former"), file}, "secret-of-file"},
+		"after FromEnvironment":         {[]nomad.Option{nomad.FromEnvironment(), file}, "secret-of-file"},
+		"a default for FromEnvironment": {[]nomad.Option{file, nomad.FromEnvironment()}, "secret-of-task"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := startAgent(t)
+			config := api.DefaultConfig()
+			config.Address = a.URL
+			listJobs(t, newClient(t, config, test.opts...))
+			if got := a.last("/v1/jobs").Header.Get("X-Nomad-Token"); got != test.want {
+				t.Errorf("token = %q; want %q", got, test.want)
+			}
+			if config.SecretID != "secret-of-task" {
+				t.Errorf("config.SecretID = %q; want it unchanged", config.SecretID)
 			}
 		})
 	}
