@@ -209,3 +209,32 @@ func TestIdleTimeoutOfProxy(t *testing.T) {
 		})
 	}
 }
+
+func TestNoPingAtForwardProxy(t *testing.T) {
+	methods := make(chan string, 2)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { methods <- r.Method }))
+	server.Config.DisableGeneralOptionsHandler = true
+	server.Start()
+	defer server.Close()
+	address := server.Listener.Addr().String()
+
+	for proxy, want := range map[*url.URL]string{nil: "OPTIONS", {Scheme: "http", Host: address}: "PUT"} {
+		transport := &http.Transport{DialContext: new(net.Dialer).DialContext, Proxy: http.ProxyURL(proxy)}
+		pool := agentconn.New(transport, func(string) *tls.Config { return new(tls.Config) }, 4)
+		target := server.URL
+		if proxy != nil {
+			target = "http://agent.test:4646"
+		}
+		ctx := agentconn.WithTicket(t.Context(), &agentconn.Ticket{Ping: agentconn.PingAlways})
+		req, err := http.NewRequestWithContext(ctx, http.MethodPut, target+"/v1/jobs", nil)
+		require.NoError(t, err)
+		res, err := pool.RoundTrip(req)
+		require.NoError(t, err)
+		res.Body.Close()
+		pool.Close()
+		assert.Equal(t, want, <-methods, "the first request with the proxy %v", proxy)
+		if len(methods) > 0 {
+			<-methods
+		}
+	}
+}

@@ -35,11 +35,19 @@ type Ticket struct {
 // A PingPolicy says which new connections are pinged before they carry a write.
 type PingPolicy int
 
-// PingWithTLS is the default.
 const (
+	// PingWithTLS is the default. It keeps a full agent from running a write that it refuses.
 	PingWithTLS PingPolicy = iota
+
+	// PingAlways also applies without TLS, unless the connection goes to a forward proxy.
+	PingAlways
+
 	PingNever
 )
+
+func (p PingPolicy) appliesTo(scheme string) bool {
+	return p == PingAlways || p == PingWithTLS && scheme == "https"
+}
 
 // A Ticket goes from unused to queued, and then to either sent or withdrawn. It never returns to an
 // earlier state.
