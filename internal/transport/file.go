@@ -270,6 +270,9 @@ func (c *fileCheck) verify(length int64) error {
 		reason = errFileIsUnchanged
 	case length < min(c.want, after.lengthFor(c.query)):
 		reason = errors.New("the file was longer both before and afterwards")
+	case length <= maxMessage && length > max(c.want, after.lengthFor(c.query)):
+		// This can be the error message for a file that was removed and written again.
+		reason = errors.New("the file was shorter both before and afterwards")
 	default:
 		// The file has grown before it was read, or has been replaced.
 		return nil

@@ -141,6 +141,10 @@ func TestFiles(t *testing.T) {
 		"a file that is written to": {content: long, replies: replies{fileOf(5000, 0), fileOf(5000, 1)}, wantStats: 1},
 		"a part that grows":         {path: readAt + "&offset=3&limit=4", content: "lo w", replies: replies{fileOf(5, 0), fileOf(11, 1)}, wantStats: 2},
 		"a part that shrinks":       {path: readAt + "&offset=3&limit=4", content: "lo", replies: replies{fileOf(11, 0), fileOf(5, 1)}, wantStats: 2},
+		"a short file that grows":   {content: "hello", replies: replies{fileOf(2, 0), fileOf(9, 1)}, wantStats: 2},
+		"a short file that shrinks": {content: "hello", replies: replies{fileOf(9, 0), fileOf(2, 1)}, wantStats: 2},
+		"a truncated log":           {content: long, replies: replies{fileOf(4000, 0), fileOf(0, 1)}, wantStats: 2},
+		"a short file at a peak":    {content: "hello", replies: replies{fileOf(2, 0), fileOf(2, 1), fileOf(5, 2)}, wantStats: 3},
 		"a pipe":                    {content: "hello", replies: replies{{status: 200, body: `{"FileMode":"prw-------"}`}}, wantStats: 1},
 
 		"a fake with 501":              {content: "hello", replies: replies{{status: 501}}, wantStats: 1},
@@ -168,9 +172,10 @@ func TestFiles(t *testing.T) {
 		"a cut file that grows": {
 			content: long, replies: replies{fileOf(9000, 0), fileOf(9001, 1), fileOf(9002, 2), fileOf(9003, 3), fileOf(9004, 4)}, wantErr: "it has 5000 bytes",
 		},
-		"a cut file that is written to": {content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 9000"},
-		"a cut file that shrinks":       {content: long, replies: busyFile(9000, -1), wantErr: "it has 5000 bytes"},
-		"a cut part":                    {path: readAt + "&offset=1&limit=6000", content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 6000"},
+		"a cut file that is written to":        {content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 9000"},
+		"a file that was missing for a moment": {content: missing, replies: busyFile(3, 0), wantErr: "shorter both before and afterwards"},
+		"a cut file that shrinks":              {content: long, replies: busyFile(9000, -1), wantErr: "it has 5000 bytes"},
+		"a cut part":                           {path: readAt + "&offset=1&limit=6000", content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 6000"},
 		"a message over the limit": {
 			path: readAt + "&offset=0&limit=3", content: "open f: permission denied", replies: busyFile(9000, 1), wantErr: "500 open f: permission denied",
 		},
