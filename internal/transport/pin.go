@@ -37,7 +37,7 @@ func (s *retrier) pinToFirstAddress(ctx context.Context) error {
 // isSubstitute reports whether a successful response describes another agent than the first, in a way
 // that an external client would mistake. Programs read "their" node ID from the official client's
 // Agent.Self, and cannot see that it has failed over. They also use it as a ping, so a server without
-// a node may answer, unless it stands in for an agent on the program's own machine.
+// a node may answer, unless it stands in for what is probably a client agent.
 func (s *retrier) isSubstitute(last result) bool {
 	req := s.request
 	if !req.route.describesAgent || req.isFromLibrary || req.pinned != nil {
@@ -47,7 +47,16 @@ func (s *retrier) isSubstitute(last result) bool {
 	if last.err != nil || last.agent == first || last.res.StatusCode != http.StatusOK {
 		return false
 	}
-	return first.isOnThisMachine() && !last.agent.isOnThisMachine() || mayHaveNode(last.res)
+	return first.seemsClientBeside(last.agent) || mayHaveNode(last.res)
+}
+
+// seemsClientBeside reports whether an agent is on this machine or is no Raft peer, while a server is not.
+// If the same holds for that server, it shows only that the program reaches servers through tunnels or NAT.
+func (a *agent) seemsClientBeside(server *agent) bool {
+	if a.isOnThisMachine() {
+		return !server.isOnThisMachine()
+	}
+	return a.isNoPeer.Load() && !server.isNoPeer.Load()
 }
 
 // isOnThisMachine reports whether the agent's host is localhost or a loopback address.

@@ -85,6 +85,12 @@ func TestSelfAfterFailover(t *testing.T) {
 		"tunnels to nodes":            {first: "127.0.0.1", second: "127.0.0.2", haveNodes: true},
 		"the local agent and a node":  {first: "127.0.0.1", second: "10.0.0.2", haveNodes: true},
 		"the local agent and servers": {first: "127.0.0.1", second: "10.0.0.2"},
+		"a client agent and servers":  {first: "10.0.0.50", second: "10.0.0.2"},
+		"a client agent and a name":   {first: "10.0.0.50", second: "servers.test"},
+		"servers behind NAT":          {first: "192.0.2.1", second: "192.0.2.2", failsOver: true},
+		"names of servers":            {first: "one.test", second: "two.test", failsOver: true},
+		"a name and a server":         {first: "one.test", second: "10.0.0.2", failsOver: true},
+		"a tunnel and localhost":      {first: "127.0.0.1", second: "localhost", failsOver: true},
 		"localhost and servers":       {first: "localhost", second: "10.0.0.2"},
 	} {
 		t.Run(name, func(t *testing.T) {
