@@ -212,7 +212,7 @@ func TestFirstPUTUsesConnectionOfPing(t *testing.T) {
 		inBubble(t, scheme, func(t *testing.T) {
 			client, methods := serveRawWith(t, scheme, func(conn int, _ string) string {
 				assert.Zero(t, conn)
-				return "HTTP/1.1 200 OK\r\nX-Nomad-Index: 7\r\nContent-Length: 2\r\n\r\nok"
+				return done
 			})
 			require.NoError(t, put(t.Context(), client))
 			assert.Equal(t, "OPTIONS PUT", methods())

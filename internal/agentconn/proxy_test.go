@@ -225,7 +225,7 @@ func TestNoPingAtForwardProxy(t *testing.T) {
 		if proxy != nil {
 			target = "http://agent.test:4646"
 		}
-		ctx := agentconn.WithTicket(t.Context(), &agentconn.Ticket{Ping: agentconn.PingAlways})
+		ctx := agentconn.WithTicket(t.Context(), &agentconn.Ticket{WantsPing: true})
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, target+"/v1/jobs", nil)
 		require.NoError(t, err)
 		res, err := pool.RoundTrip(req)

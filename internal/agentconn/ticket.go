@@ -24,29 +24,14 @@ type Ticket struct {
 	// gives up on a full agent after maxWaitAlternative.
 	SkipsQueue bool
 
-	Ping PingPolicy
+	// A new connection is pinged before a write if it has TLS or if WantsPing is set, but never if
+	// SkipsPing is set.
+	WantsPing, SkipsPing bool
 
 	state atomic.Int32
 
 	// awaitsTurn is set while the request's dial is waiting for its turn at a full agent.
 	awaitsTurn atomic.Bool
-}
-
-// A PingPolicy says which new connections are pinged before they carry a write.
-type PingPolicy int
-
-const (
-	// PingWithTLS is the default. It keeps a full agent from running a write that it refuses.
-	PingWithTLS PingPolicy = iota
-
-	// PingAlways also applies without TLS, unless the connection goes to a forward proxy.
-	PingAlways
-
-	PingNever
-)
-
-func (p PingPolicy) appliesTo(scheme string) bool {
-	return p == PingAlways || p == PingWithTLS && scheme == "https"
 }
 
 // A Ticket goes from unused to queued, and then to either sent or withdrawn. It never returns to an

@@ -11,13 +11,9 @@ import (
 	"strings"
 )
 
-// This file checks a response against its header Digest. A follower that forwards a snapshot ends it
-// like a complete one if the leader dies, and only that header shows the difference.
-
-var errWrongDigest = fmt.Errorf("the body does not match its header Digest: %w", io.ErrUnexpectedEOF)
-
-// checkDigest makes the body of res end with an error if it does not match its SHA-256 digest. The body
-// must not be compressed, because agents compute the digest before they compress it.
+// checkDigest makes the body of res end with an error if it does not match its header Digest. A follower
+// ends a forwarded snapshot like a complete one if the leader dies, and only that header shows it. The
+// body must not be compressed, because agents compute the digest before they compress.
 func (r *request) checkDigest(res *http.Response) {
 	encoded, ok := strings.CutPrefix(res.Header.Get("Digest"), "sha-256=")
 	if !ok || res.StatusCode != http.StatusOK || r.method() == http.MethodHead {
@@ -28,7 +24,7 @@ func (r *request) checkDigest(res *http.Response) {
 	}
 }
 
-// A digestBody returns errWrongDigest in place of io.EOF unless its content has the expected hash.
+// A digestBody returns an error in place of io.EOF unless its content has the expected hash.
 type digestBody struct {
 	io.ReadCloser
 	hash hash.Hash
@@ -39,7 +35,7 @@ func (b *digestBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.hash.Write(p[:n])
 	if err == io.EOF && !bytes.Equal(b.hash.Sum(nil), b.want) {
-		err = errWrongDigest
+		err = fmt.Errorf("the body does not match its header Digest: %w", io.ErrUnexpectedEOF)
 	}
 	return n, err
 }

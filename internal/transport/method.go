@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/nomad-go/nomad/internal/agentconn"
 )
 
 // This file keeps proxies from sending a write twice. By default, nginx repeats a PUT at another server
@@ -41,8 +43,8 @@ func (t *Transport) mayBeFake(ctx context.Context, to *agent) bool {
 	return !to.hasServerHeader.Load()
 }
 
-// pingOnce pings an address unless it has already answered a ping, and records whether the response has
-// the header Server. A failure is ignored, because the write reports it if it recurs.
+// pingOnce pings an address unless another request gets a response from it first. A failure is
+// ignored, because the write reports it if it recurs.
 func (t *Transport) pingOnce(call context.Context, to *agent) {
 	// The ping does not get the values of the call's context, because the caller's trace is among them.
 	ctx, cancel := context.WithTimeout(t.conns.lifetime, pingTimeout)
@@ -54,9 +56,13 @@ func (t *Transport) pingOnce(call context.Context, to *agent) {
 	case <-ctx.Done():
 		return
 	}
-	if !to.hasAnsweredPing {
-		header, err := t.conns.pool.Ping(ctx, to.url, t.config.ServerName)
-		to.hasAnsweredPing = err == nil
-		to.hasServerHeader.CompareAndSwap(false, header["Server"] != nil)
+	if to.respondedAt.Load() != 0 {
+		return
+	}
+	ctx = agentconn.WithTicket(ctx, &agentconn.Ticket{ServerName: t.config.ServerName, SkipsPing: true})
+	if res, err := t.conns.pool.RoundTrip(agentconn.NewPing(to.url.Scheme, to.url.Host).WithContext(ctx)); err == nil {
+		res.Body.Close()
+		// The status is left out, because a success without Nomad's mark would make an agent look fake.
+		to.noteResponse(&http.Response{Header: res.Header})
 	}
 }

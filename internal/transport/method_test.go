@@ -309,3 +309,20 @@ func TestWrapperRestoresPUT(t *testing.T) {
 	require.NoError(t, putToken(t, client, nil))
 	assert.Equal(t, "OPTIONS PUT", proxy.requests())
 }
+
+// An agent answers a ping without Nomad's mark, as a fake agent answers everything.
+func TestFileIsCheckedAfterPing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		file := &fileAgent{content: "the error", replies: []statReply{{status: 404, body: "no such file"}}}
+		client := connectTo(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.Method {
+			case http.MethodGet:
+				file.ServeHTTP(w, r)
+			case http.MethodPut:
+				panic(http.ErrAbortHandler)
+			}
+		}), tunnelAddress)
+		require.ErrorIs(t, putToken(t, client, nil), nomad.ErrOutcomeUnknown)
+		assert.ErrorContains(t, errorOf(readAsOfficial(t, client, catPath, nil)), "no such file")
+	})
+}
