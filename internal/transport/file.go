@@ -186,6 +186,9 @@ func (c *fileCheck) begin(res *http.Response) error {
 		return c.failWithBody(res, string(text))
 	}
 	err := c.verify(int64(len(text)))
+	if err == nil && int64(len(text)) != c.want && missingFile.Match(text) {
+		return c.wrongLength(int64(len(text)), errors.New("the file was missing for a moment"))
+	}
 	isOtherContent := errors.Is(err, errFileIsUnchanged) || errors.Is(err, errOverLimit)
 	if isOtherContent && len(text) <= maxMessage && errorMessage.Match(text) {
 		return c.failWithBody(res, string(text))
@@ -221,6 +224,9 @@ func (c *fileCheck) bufferStart(res *http.Response) error {
 
 // errorMessage matches what can be an agent's error message, which is one line of text.
 var errorMessage = regexp.MustCompile(`^[\pL\pN\pM\pP\pS ]+$`)
+
+// missingFile matches the message that an agent sends in place of a file that does not exist.
+var missingFile = regexp.MustCompile(`^\w+ .+: (no such file or directory|The system cannot find the \w+ specified\.)$`)
 
 // isProhibited reports whether text is the refusal to read the file because it is in a task's secrets
 // or private directory. stat allows such a file, and it can be just as long as that message.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -127,25 +128,26 @@ func TestFiles(t *testing.T) {
 		wantStats     int32  // if the file is read
 		wantErr       string // empty if the file is read
 	}{
-		"a short file":              {content: "hello", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"a long file":               {content: long, replies: replies{fileOf(5000, 0)}, wantStats: 1},
-		"an empty file":             {replies: replies{fileOf(0, 0)}, wantStats: 1},
-		"a file of zeros":           {content: `{"a":0,"b":0}`, replies: replies{fileOf(13, 0)}, wantStats: 1},
-		"a file with a message":     {content: missing, replies: replies{fileOf(len(missing), 0)}, wantStats: 1},
-		"a part":                    {path: readAt + "&offset=1&limit=3", content: "ell", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"the last part":             {path: readAt + "&offset=3&limit=9", content: "lo", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"a part past the end":       {path: readAt + "&offset=9&limit=0", replies: replies{fileOf(5, 0)}, wantStats: 1},
-		"a growing file":            {content: long, replies: replies{fileOf(4000, 0), fileOf(6000, 1)}, wantStats: 2},
-		"a replaced file":           {content: long, replies: replies{fileOf(9000, 0), fileOf(5000, 1)}, wantStats: 2},
-		"a rotated file":            {content: long, replies: replies{fileOf(4000, 0), {status: 404, body: missing}}, wantStats: 2},
-		"a file that is written to": {content: long, replies: replies{fileOf(5000, 0), fileOf(5000, 1)}, wantStats: 1},
-		"a part that grows":         {path: readAt + "&offset=3&limit=4", content: "lo w", replies: replies{fileOf(5, 0), fileOf(11, 1)}, wantStats: 2},
-		"a part that shrinks":       {path: readAt + "&offset=3&limit=4", content: "lo", replies: replies{fileOf(11, 0), fileOf(5, 1)}, wantStats: 2},
-		"a short file that grows":   {content: "hello", replies: replies{fileOf(2, 0), fileOf(9, 1)}, wantStats: 2},
-		"a short file that shrinks": {content: "hello", replies: replies{fileOf(9, 0), fileOf(2, 1)}, wantStats: 2},
-		"a truncated log":           {content: long, replies: replies{fileOf(4000, 0), fileOf(0, 1)}, wantStats: 2},
-		"a short file at a peak":    {content: "hello", replies: replies{fileOf(2, 0), fileOf(2, 1), fileOf(5, 2)}, wantStats: 3},
-		"a pipe":                    {content: "hello", replies: replies{{status: 200, body: `{"FileMode":"prw-------"}`}}, wantStats: 1},
+		"a short file":                {content: "hello", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"a long file":                 {content: long, replies: replies{fileOf(5000, 0)}, wantStats: 1},
+		"an empty file":               {replies: replies{fileOf(0, 0)}, wantStats: 1},
+		"a file of zeros":             {content: `{"a":0,"b":0}`, replies: replies{fileOf(13, 0)}, wantStats: 1},
+		"a file with a message":       {content: missing, replies: replies{fileOf(len(missing), 0)}, wantStats: 1},
+		"a part":                      {path: readAt + "&offset=1&limit=3", content: "ell", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"the last part":               {path: readAt + "&offset=3&limit=9", content: "lo", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"a part past the end":         {path: readAt + "&offset=9&limit=0", replies: replies{fileOf(5, 0)}, wantStats: 1},
+		"a growing file":              {content: long, replies: replies{fileOf(4000, 0), fileOf(6000, 1)}, wantStats: 2},
+		"a replaced file":             {content: long, replies: replies{fileOf(9000, 0), fileOf(5000, 1)}, wantStats: 2},
+		"a rotated file":              {content: long, replies: replies{fileOf(4000, 0), {status: 404, body: missing}}, wantStats: 2},
+		"a file that is written to":   {content: long, replies: replies{fileOf(5000, 0), fileOf(5000, 1)}, wantStats: 1},
+		"a part that grows":           {path: readAt + "&offset=3&limit=4", content: "lo w", replies: replies{fileOf(5, 0), fileOf(11, 1)}, wantStats: 2},
+		"a part that shrinks":         {path: readAt + "&offset=3&limit=4", content: "lo", replies: replies{fileOf(11, 0), fileOf(5, 1)}, wantStats: 2},
+		"a short file that grows":     {content: "hello", replies: replies{fileOf(2, 0), fileOf(9, 1)}, wantStats: 2},
+		"a short file that shrinks":   {content: "hello", replies: replies{fileOf(9, 0), fileOf(2, 1)}, wantStats: 2},
+		"a truncated log":             {content: long, replies: replies{fileOf(4000, 0), fileOf(0, 1)}, wantStats: 2},
+		"a short file at a peak":      {content: "hello", replies: replies{fileOf(2, 0), fileOf(2, 1), fileOf(5, 2)}, wantStats: 3},
+		"a log that quotes a message": {content: missing + "\n", replies: replies{fileOf(400, 0), fileOf(0, 1)}, wantStats: 2},
+		"a pipe":                      {content: "hello", replies: replies{{status: 200, body: `{"FileMode":"prw-------"}`}}, wantStats: 1},
 
 		"a fake with 501":              {content: "hello", replies: replies{{status: 501}}, wantStats: 1},
 		"a fake with another document": {content: "hello", replies: replies{{status: 200, body: "[]"}}, wantStats: 1},
@@ -174,8 +176,11 @@ func TestFiles(t *testing.T) {
 		},
 		"a cut file that is written to":        {content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 9000"},
 		"a file that was missing for a moment": {content: missing, replies: busyFile(3, 0), wantErr: "shorter both before and afterwards"},
-		"a cut file that shrinks":              {content: long, replies: busyFile(9000, -1), wantErr: "it has 5000 bytes"},
-		"a cut part":                           {path: readAt + "&offset=1&limit=6000", content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 6000"},
+		"a longer file that was missing": {
+			content: missing, replies: slices.Repeat(replies{fileOf(400, 0), fileOf(0, 1)}, 5), wantErr: "missing for a moment",
+		},
+		"a cut file that shrinks": {content: long, replies: busyFile(9000, -1), wantErr: "it has 5000 bytes"},
+		"a cut part":              {path: readAt + "&offset=1&limit=6000", content: long, replies: busyFile(9000, 0), wantErr: "it has 5000 bytes instead of 6000"},
 		"a message over the limit": {
 			path: readAt + "&offset=0&limit=3", content: "open f: permission denied", replies: busyFile(9000, 1), wantErr: "500 open f: permission denied",
 		},
