@@ -147,7 +147,7 @@ func configOptions(conf *api.Config, addresses []string, direct *http.Client) []
 // of that Client's HTTPClient implements it.
 type optionPolicy interface {
 	Overrules(namespace, region, token string) (ofNamespace, ofRegion, ofToken bool)
-	TokenOfFile() string
+	Token() (token string, isFromFile bool)
 }
 
 // checkOverruled returns an error if an option of client would have no effect, because the official

@@ -110,7 +110,9 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	}
 	if conf.SecretID != "" {
 		// The file takes precedence, because a program often does not know that its config has a token.
-		conf.SecretID = cmp.Or(client.HTTPClient().Transport.(optionPolicy).TokenOfFile(), conf.SecretID)
+		if token, isFromFile := client.HTTPClient().Transport.(optionPolicy).Token(); isFromFile {
+			conf.SecretID = cmp.Or(token, conf.SecretID)
+		}
 
 		// The official client adds its token to each request. Report now if they would all be refused.
 		if _, err := client.With(nomad.WithToken("placeholder")); err != nil {

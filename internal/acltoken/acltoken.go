@@ -19,8 +19,8 @@ const WarmUp = 10 * time.Second
 
 // IsSet reports whether a Client sends a token with its requests.
 func IsSet(client *nomad.Client) bool {
-	t, ok := client.HTTPClient().Transport.(*transport.Transport)
-	return ok && t.HasToken()
+	token, _ := client.HTTPClient().Transport.(*transport.Transport).Token()
+	return token != ""
 }
 
 // IsUnknown reports whether the region of a client was seen not to know the client's token. It is for a token that has node:read where it is known.

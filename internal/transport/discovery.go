@@ -25,7 +25,7 @@ func (d *Discovery) agentsOf(servers []string, known []*agent) []*agent {
 	var agents []*agent
 	for _, server := range servers[:min(len(servers), maxDiscovered)] {
 		ip := ipOf(server)
-		found := newAgent(&url.URL{Scheme: first.Scheme, Host: net.JoinHostPort(ip, port)})
+		found := &agent{url: &url.URL{Scheme: first.Scheme, Host: net.JoinHostPort(ip, port)}}
 		isSame := func(other *agent) bool { return hostOf(other.url) == hostOf(found.url) }
 		if ip == "" || slices.ContainsFunc(agents, isSame) {
 			continue

@@ -15,11 +15,8 @@ import (
 // repeat a POST, and nearly all of Nomad's endpoints accept both methods.
 
 const (
-	// The servers of packages httptest and nomadtest have ports from minTestPort up.
-	minTestPort = 10000
-
-	// pingTimeout limits how long a first write waits to learn whether its address leads to a proxy.
-	pingTimeout = 2 * time.Second
+	minTestPort = 10000           // The servers of httptest and nomadtest have ports from here up.
+	pingTimeout = 2 * time.Second // A first write waits this long to learn whether it goes to a proxy.
 )
 
 // isSaferAsPOST reports whether the request is a PUT that must not run twice, and that Nomad also
@@ -38,27 +35,17 @@ func (t *Transport) mayBeFake(ctx context.Context, to *agent) bool {
 		return false
 	}
 	if t.conns.pool != nil && to.respondedAt.Load() == 0 {
-		t.pingOnce(ctx, to)
+		t.ping(ctx, to)
 	}
 	return !to.hasServerHeader.Load()
 }
 
-// pingOnce pings an address unless another request gets a response from it first. A failure is
-// ignored, because the write reports it if it recurs.
-func (t *Transport) pingOnce(call context.Context, to *agent) {
+// ping records who responds at an address. It ignores a failure, which the write reports if it recurs.
+func (t *Transport) ping(call context.Context, to *agent) {
 	// The ping does not get the values of the call's context, because the caller's trace is among them.
 	ctx, cancel := context.WithTimeout(t.conns.lifetime, pingTimeout)
 	defer cancel()
 	defer context.AfterFunc(call, cancel)()
-	select {
-	case to.pingTurn <- struct{}{}:
-		defer func() { <-to.pingTurn }()
-	case <-ctx.Done():
-		return
-	}
-	if to.respondedAt.Load() != 0 {
-		return
-	}
 	ctx = agentconn.WithTicket(ctx, &agentconn.Ticket{ServerName: t.config.ServerName, SkipsPing: true})
 	if res, err := t.conns.pool.RoundTrip(agentconn.NewPing(to.url.Scheme, to.url.Host).WithContext(ctx)); err == nil {
 		res.Body.Close()

@@ -38,9 +38,6 @@ func (t *Token) current() string {
 	return t.Fixed
 }
 
-// HasToken reports whether requests without a token of their own get one from t.
-func (t *Transport) HasToken() bool { return t.config.Token.current() != "" }
-
 // hasChanged reports whether the token file now contains a token other than the one that was
 // refused.
 func (t *Token) hasChanged(refused string) bool { return t.File != nil && t.File.Reload() != refused }
