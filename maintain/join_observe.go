@@ -91,7 +91,7 @@ func (o *observer) askListed(ctx context.Context, address string) []*answer {
 	if slices.ContainsFunc(answers, hasAnswered) {
 		return answers
 	}
-	return append(answers, ask(address, ips...))
+	return slices.Concat(answers, []*answer{ask(address, ips...)})
 }
 
 // findMaker asks the servers behind the Client's addresses at their own, and chooses the maker. It must be
