@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -61,6 +62,38 @@ func TestJoinBootstrapsOnlyWithAllFacts(t *testing.T) {
 		l.requireRefused(l.join(listing(fresh...), l.urls(), fresh[:3]...), survey.ErrNotChecked, fresh[3].URL()+": connection refused")
 		assert.ErrorContains(l.t, l.joinUnasked(listing(fresh...), l.urls(), fresh...), fresh[3].SerfAddr())
 		l.requirePeers(fresh[0], fresh[:3]...)
+	})
+	inLab(t, "the opt-out still reports a listed server that is down", func(l lab) {
+		fresh := l.empties(3)
+		fresh[2].Stop()
+		assert.ErrorContains(l.t, l.joinUnasked(listing(fresh...), l.urls(), fresh[1]), fresh[2].URL()+": cannot tell whether it is a member")
+	})
+	inLab(t, "the region of the new servers is down", func(l lab) {
+		l.AddServer("far", nomadtest.Region("eu"), nomadtest.Expect(1)).Stop()
+		fresh := l.empties(3, nomadtest.Region("eu"))
+		l.requireRefused(l.join(l.old.Client(), l.urls(), fresh...), survey.ErrNotChecked, "far.eu cannot be asked")
+		for _, server := range fresh {
+			refuseWhileEmpty(server)
+		}
+		l.requireRefused(l.join(listing(append(fresh, l.old)...), l.urls(), l.old), context.DeadlineExceeded, "not in the same gossip pool")
+	})
+	inLab(t, "the target is empty, but its fellow members have data", func(l lab) {
+		bridge, fresh := l.AddServer("bridge", nomadtest.Expect(3)), l.empty("fresh")
+		bridge.Inject(nomadtest.Status(200, "[]"), nomadtest.On("/v1/status/peers"))
+		require.NoError(l.t, l.join(fresh.Client(), l.urls(), bridge))
+		l.requirePeers(l.old, fresh)
+	})
+	inLab(t, "the load balancer has chosen an old server only once", func(l lab) {
+		fresh := l.empties(3)
+		var once sync.Once
+		l.Agent("client-1").Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+			backend := fresh[0]
+			if r.Close {
+				once.Do(func() { backend = l.old })
+			}
+			backend.ServeHTTP(w, r)
+		})
+		l.requireRefused(l.join(l.Client("client-1"), only(fresh...), fresh...), survey.ErrNotChecked, "server-1.global cannot be asked")
 	})
 	inLab(t, "the opt-out still takes data first", func(l lab) {
 		fresh := l.empties(3)
@@ -192,6 +225,12 @@ func TestJoinWithRefusedToken(t *testing.T) {
 			require.NoError(l.t, l.join(server.Client(unknown), l.urls(), fresh...))
 		}
 		l.requirePeers(fresh[0], fresh...)
+	}, nomadtest.ACLs())
+	inLab(t, "another listed server accepts it", func(l lab) {
+		fresh := l.empty("fresh")
+		l.old.Inject(refusal, nomadtest.On("members"))
+		require.NoError(l.t, l.join(listing(l.old, l.Agent("server-2")), l.urls(), fresh))
+		assert.Equal(l.t, []string{"server-2"}, receivers(l.Cluster, "/v1/agent/join"))
 	}, nomadtest.ACLs())
 	inLab(t, "a new region gets it after its join", func(l lab) {
 		far := l.AddServer("far", nomadtest.Region("eu"), nomadtest.Unjoined(), nomadtest.Expect(1))

@@ -201,7 +201,15 @@ func TestJoinFindsSecondCluster(t *testing.T) {
 			}
 			next(w, r)
 		})
-		l.requireRefused(l.join(l.old.Client(), only(rival), rival), survey.ErrNotChecked, "cannot tell whether it is another cluster")
+		err := l.join(l.old.Client(nomad.WithToken("")), only(rival), rival)
+		l.requireRefused(err, survey.ErrNotChecked, "has not listed the Raft peers of the region")
+	}, nomadtest.ACLs())
+	inLab(t, "it is in a third region, and down", func(l lab) {
+		l.AddServer("here", nomadtest.Region("eu"), nomadtest.Expect(1))
+		other := nomadtest.New(l.t, nomadtest.Servers(1, nomadtest.Names("us"), nomadtest.Region("us")),
+			nomadtest.Servers(1, nomadtest.Names("there"), nomadtest.Region("eu")))
+		other.Agent("there").Stop()
+		l.requireRefused(l.join(l.old.Client(), only(other.Agent("us")), other.Agent("us")), survey.ErrNotChecked, "there.eu cannot be asked")
 	})
 	inLab(t, "it names the leader of the other side", func(l lab) {
 		stranger := l.stranger()

@@ -87,9 +87,8 @@ func TestJoinSendsNoCredentialsToTargetWithoutClustersPeers(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.ACLs())
 		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
 		asked := fresh.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
-			if !r.URL.Query().Has("stale") || r.Header.Get("User-Agent") != "" { // peersOf calls this fault too.
-				credentials := r.Header.Get("X-Nomad-Token") + r.Header.Get("Authorization") + r.Header.Get("X-Proxy-Key")
-				assert.True(t, credentials == "" || len(peersOf(fresh)) == 4, r.URL.Path)
+			if r.Header.Get("X-Nomad-Token")+r.Header.Get("Authorization")+r.Header.Get("X-Proxy-Key") != "" {
+				assert.Len(t, peersOf(fresh), 4, "%s has got credentials before the join", r.URL.Path)
 			}
 			next(w, r)
 		})
