@@ -3,6 +3,9 @@ package maintain_test
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,6 +76,25 @@ func TestSafeToStopWithListedAddressOfNoMember(t *testing.T) {
 		assert.ErrorContains(l.t, l.waitUntilSafe(client, urls(l.Cluster)), "unknown authority")
 		assert.ErrorContains(l.t, l.join(client, urls(l.Cluster), l.empty("fresh")), "unknown authority")
 	}, nomadtest.TLS())
+}
+
+func TestRestartReplacesServersBehindLoadBalancer(t *testing.T) {
+	inLab(t, "it is the Client's only address", func(l lab) {
+		var turn atomic.Int32
+		l.Agent("client-1").Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+			backends := slices.DeleteFunc(l.Agents(), func(a *nomadtest.Agent) bool {
+				return a.ServerID() == "" || !a.Running() || len(peersOf(a)) == 0
+			})
+			backends[len(backends)-1-int(turn.Add(1))%2].ServeHTTP(w, r)
+		})
+		client := l.Client("client-1")
+		replace := func(_ context.Context, m nomad.Member) error {
+			l.replace(client, l.Agent(m.Name), "new-"+l.Agent(m.Name).Name())
+			return nil
+		}
+		require.NoError(l.t, maintain.Restart(within(l.t, 5*time.Minute), client, "global", replace, urls(l.Cluster)))
+		assert.Len(l.t, l.Agents(), 7)
+	})
 }
 
 // At the end of the roll, the Client lists no server that is running.

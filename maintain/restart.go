@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/surveyopts"
 	"github.com/nomad-go/nomad/internal/wait"
@@ -105,8 +106,8 @@ type roll struct {
 	opts     []survey.Option
 	settings surveyopts.Settings
 
-	// others has a client for each server that was left when another was last replaced. The Client may
-	// list only servers that are gone by the end of the roll.
+	// others has a client for each server that was left when another was last replaced. They take the
+	// Client's place once all servers that it lists are gone.
 	others []*nomad.Client
 
 	// region is the result of the last check that has passed, which ended at checkedAt.
@@ -131,8 +132,13 @@ func (r *roll) begin(ctx context.Context) error {
 
 // waitUntilSafe waits until it is safe to stop one of the region's servers.
 func (r *roll) waitUntilSafe(ctx context.Context) error {
-	isListed := func(other *nomad.Client) bool { return slices.Contains(r.client.Addresses(), other.Address()) }
-	agents := append([]*nomad.Client{r.client}, slices.DeleteFunc(slices.Clone(r.others), isListed)...)
+	agents := []*nomad.Client{r.client}
+	// The others are not added to the Client's addresses, which can be those of a load balancer.
+	if len(r.others) > 0 {
+		if _, err := glance(ctx, agents, r.opts); reach.IsSilence(err) {
+			agents = r.others
+		}
+	}
 	cluster, err := survey.LookUntilSafeToStop(ctx, agents, r.opts...)
 	if err != nil {
 		return err
