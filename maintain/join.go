@@ -19,8 +19,8 @@ import (
 // servers that the Client lists are alive members. It is safe to run it again.
 //
 // Give the addresses that the servers advertise, or names that this machine resolves to them, in the
-// forms of [nomad.Agent.Join]. If the Client's servers have data, a listed address at which nothing
-// responds, such as that of a removed server, is ignored.
+// forms of [nomad.Agent.Join]. If the Client's servers have data, Join does not wait for a listed address
+// at which nothing responds, such as that of a removed server.
 //
 // A join cannot be undone, so Join first asks the servers over HTTP, and makes none unless:
 //
@@ -32,10 +32,10 @@ import (
 //  3. Both servers have responded at their own HTTP addresses ([survey.ErrNotChecked]), unless they are
 //     in one gossip pool already.
 //  4. Empty servers, which bootstrap once they have met, are known not to replace a region that has
-//     data ([survey.ErrNotChecked]). In a first bootstrap, all servers must therefore respond.
+//     data ([survey.ErrNotChecked]). For a new region, all addresses must therefore respond.
 //
-// [survey.WithUncheckedServers] waives 3 and 4 for servers that cannot be asked. A server gets no
-// credentials unless it shows the cluster's peers. For one that is not a member, the function of
+// [survey.WithUncheckedServers] waives 3 and 4 for servers that cannot be asked. A guessed address gets no
+// credentials unless it shows the cluster's peers. For a server that is not a member, the function of
 // [survey.WithAddress] gets its gossip address, also as the Name unless the address begins with one.
 //
 // With ACLs, a server tells its ID and its members only after its join. A cloned ID is then reported

@@ -133,8 +133,7 @@ func (o *observer) askRaft(ctx context.Context, a *answer) error {
 	if err := o.get(ctx, a, "/v1/regions", nil, &a.regions); err != nil {
 		return err
 	}
-	const maxRegions = 1000
-	if len(a.regions) == 0 || len(a.regions) > maxRegions {
+	if len(a.regions) == 0 || len(a.regions) > 1000 { // Each region can cost a request.
 		return refuse(nomad.ErrInvalidResponse, "it lists %d regions", len(a.regions))
 	}
 	stale := url.Values{"stale": {"true"}}

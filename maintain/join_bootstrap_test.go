@@ -192,6 +192,19 @@ func TestJoinThroughDNSName(t *testing.T) {
 		l.old.Stop()
 		l.requireRefused(l.join(l.behindName(append(fresh, l.old)...), l.urls(), fresh...), survey.ErrNotChecked, "192.0.2.4")
 	})
+	inLab(t, "something else responds in place of the records", func(l lab) {
+		fresh, proxy := l.empty("fresh"), l.Agent("client-1")
+		asked := proxy.Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
+			if strings.HasPrefix(r.Host, "nomad.test") {
+				l.old.ServeHTTP(w, r)
+				return
+			}
+			assert.Empty(l.t, r.Header.Get("X-Nomad-Token"))
+			http.Error(w, "no route", http.StatusBadGateway)
+		})
+		require.NoError(l.t, l.join(l.behindName(proxy, proxy), l.urls(), fresh))
+		assert.NotZero(l.t, asked.Hits())
+	}, nomadtest.ACLs())
 	inLab(t, "all servers are empty", func(l lab) {
 		fresh := l.empties(3)
 		require.NoError(l.t, l.join(l.behindName(fresh...), l.urls(), fresh...))

@@ -132,9 +132,8 @@ func (f *facts) distinctMembers() []nomad.Member {
 	return all
 }
 
-// mayBeOutdated reports whether to ignore a list's entry for a dead member of another region, where the name
-// may have been removed. That region's own list decides if there is one. Otherwise the entry counts only
-// while it can still prevent a join.
+// mayBeOutdated reports whether to ignore an entry for a dead member of another region, where the name may
+// have been removed. It is ignored if that region has listed its own members, or has replaced this one.
 func (f *facts) mayBeOutdated(lister *answer, m nomad.Member) bool {
 	if m.Region() == lister.members.ServerRegion || !isDead(m) {
 		return false

@@ -113,26 +113,19 @@ func (f *facts) whyNotJoin(t *server) error {
 	if _, isAlive := t.listedBy(f.maker, nomad.StatusAlive); isAlive && unasked != nil && f.joins[t.joinAddress].failure == nil {
 		return nil
 	}
-	nameless := f.whyNameless(t)
-	switch {
-	case nameless != nil:
-		return nameless
+	switch err := f.whyNameless(t); {
+	case err != nil:
+		return err
 	case f.acceptsUnchecked:
 	case unasked != nil:
 		return fmt.Errorf("cannot ask the server whether it is another cluster: %w; %w", unasked, f.advice())
 	case t.answer.sharesPeer(f.maker) && !t.isCutOff:
 	case hasData(t.answer) && f.doubt() != nil:
 		return fmt.Errorf("cannot tell whether it is another cluster: %w; %w", f.doubt(), f.advice())
-	case f.refusesToken() && overlap(t.answer.regions, f.maker.regions):
+	case f.refusesToken && overlap(t.answer.regions, f.maker.regions):
 		return fmt.Errorf("cannot compare its name and ID with those of the members: %w", f.maker.refusal)
 	}
 	return f.whyNotMeet(t.answer)
-}
-
-// refusesToken reports whether a cluster with a leader refuses the Client's token. One that this call has
-// just bootstrapped does not count, because it cannot know any token yet.
-func (f *facts) refusesToken() bool {
-	return f.hasToken && f.maker.members == nil && f.maker.leader != "" && !f.hasJoinedEmpties
 }
 
 // whyNotMeet returns an error if a join with an empty server could start a second cluster of its region. a
@@ -191,11 +184,10 @@ func whyUnasked(t *server) error {
 }
 
 // doubt returns an error if the pools may have data that the answers do not show.
-func (f *facts) doubt() error {
+func (f *facts) doubt() (err error) {
 	if err := firstError(f.maker.needed); err != nil {
 		return fmt.Errorf("%s may have joined a cluster: its fellow member %w", f.maker.address, err)
 	}
-	var err error
 	for _, a := range f.principals() {
 		err = cmp.Or(err, a.regionErr)
 	}

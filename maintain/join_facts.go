@@ -14,7 +14,6 @@ import (
 type facts struct {
 	past
 	acceptsUnchecked bool
-	hasToken         bool
 
 	listed  []*answer      // listed has an answer for each address of the Client, or each DNS record of one.
 	targets []*server      // targets has the servers at the addresses that Join was given.
@@ -23,6 +22,10 @@ type facts struct {
 
 	maker       *answer // maker is the Client's server that makes the joins.
 	isWarmingUp bool    // isWarmingUp is set if the maker refuses a token that its leader accepts.
+
+	// refusesToken is set if the maker has a leader and refuses the Client's token. A cluster that this
+	// call has bootstrapped does not count, because it cannot know any token yet.
+	refusesToken bool
 }
 
 // past holds what one call of Join has done so far. The keys of its maps are those of steps.
@@ -54,9 +57,8 @@ type answer struct {
 	peers   []string // peers and leader are Raft addresses in the agent's own region.
 	leader  string
 
-	// regionPeers has the Raft peers of the regions that matter, and regionErr says why some are missing.
-	regionPeers map[string][]string
-	regionErr   error
+	regionPeers map[string][]string // regionPeers has the Raft peers of the regions that matter.
+	regionErr   error               // regionErr says why some of those are missing.
 
 	// needed has the members that this server lists in a region of which it shows no peers. Only they can
 	// tell whether that region has data.

@@ -27,7 +27,7 @@ func (o *observer) observe(ctx context.Context, addresses []string, p past) (*fa
 			known.done = nil
 		}
 	}
-	f := &facts{past: p, acceptsUnchecked: o.settings.AcceptsUnchecked, hasToken: acltoken.IsSet(o.client)}
+	f := &facts{past: p, acceptsUnchecked: o.settings.AcceptsUnchecked}
 	agents := o.client.Addresses()
 	listed := make([][]*answer, len(agents))
 	wait.Concurrently(len(agents), survey.DefaultConcurrency, func(i int) { listed[i] = o.askListed(ctx, agents[i]) })
@@ -46,6 +46,7 @@ func (o *observer) observe(ctx context.Context, addresses []string, p past) (*fa
 		leaderCtx, cancel := context.WithTimeout(ctx, o.settings.Timeout)
 		defer cancel()
 		f.isWarmingUp = acltoken.AskLeader(leaderCtx, f.maker.client) == nil
+		f.refusesToken = acltoken.IsSet(o.client) && !p.hasJoinedEmpties
 	}
 	s.findTargets(ctx, addresses)
 	regions := f.regionsThatMatter()
@@ -66,11 +67,17 @@ func isTokenRefused(a *answer) bool {
 }
 
 // askListed asks an address of the Client. If its host has several DNS records, each can be another
-// server, so it asks each of them, and the name itself only if none answers.
+// server, so it asks each of them, at first without credentials, and the name itself only if none answers.
 func (o *observer) askListed(ctx context.Context, address string) []*answer {
 	ask := func(at string, ips ...netip.Addr) *answer {
 		return o.once(at, func(known *memory) *answer {
-			a := o.ask(ctx, at, known, askOptions{patience: o.settings.Timeout, isListed: true})
+			// An IP address may take another way than its name, such as through HTTP_PROXY.
+			opts := askOptions{patience: o.settings.Timeout, isListed: true, isAnonymous: at != address}
+			a := o.ask(ctx, at, known, opts)
+			if opts.isAnonymous && a.err == nil {
+				opts.isAnonymous = false
+				a = o.ask(ctx, at, known, opts)
+			}
 			a.ips = ips
 			a.isRecord = at != address
 			return a
@@ -175,13 +182,14 @@ func (s *search) findFellows(ctx context.Context, regions []string) {
 		for _, m := range lister.list() {
 			isNeeded := len(lister.regionPeers[m.Region()]) == 0
 			isWanted := m.Status == nomad.StatusAlive || m.Status == nomad.StatusFailed && isNeeded
-			if isWanted && slices.Contains(regions, m.Region()) {
-				fellow := serverOf(m, !isNeeded)
-				wanted = append(wanted, fellow)
-				if isNeeded {
-					fellow.acceptsNameless = true
-					lister.needed = append(lister.needed, fellow)
-				}
+			if !isWanted || !slices.Contains(regions, m.Region()) {
+				continue
+			}
+			fellow := serverOf(m, !isNeeded)
+			fellow.acceptsNameless = isNeeded
+			wanted = append(wanted, fellow)
+			if isNeeded {
+				lister.needed = append(lister.needed, fellow)
 			}
 		}
 	}

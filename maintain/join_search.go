@@ -102,10 +102,12 @@ func (s *search) try(ctx context.Context, t *server, addresses []string) (namele
 		case err != nil:
 		case hasName && t.isAt(self) && (t.given != "" || self.Name == t.name):
 			return []*answer{a}, nil
-		case !hasName && s.mayBeServer(ctx, t, a):
+		case hasName:
+			err = errors.New("another agent responds there, or one that advertises another address")
+		case s.mayBeServer(ctx, t, a):
 			nameless = append(nameless, a)
 		}
-		reason := reach.Reason(cmp.Or(err, errors.New("another agent responds there, or one that advertises another address")))
+		reason := reach.Reason(cmp.Or(err, errors.New("another agent responds there, or one that refuses to tell its name")))
 		if name := reach.ServerNameOffered(err); name != "" {
 			reason = "its certificate is for " + show.Line(name) + ", so set the TLS server name (NOMAD_TLS_SERVER_NAME)"
 		}
@@ -123,7 +125,7 @@ func (s *search) askGuess(ctx context.Context, t *server, address string, known 
 		opts.patience = s.settings.GracePeriod()
 	}
 	a := s.ask(ctx, address, known, opts)
-	if cmp.Or(a.err, a.notOneServer) == nil && opts.isAnonymous && s.showsClusterPeers(a) {
+	if cmp.Or(a.err, a.notOneServer) == nil && s.showsClusterPeers(a) {
 		if a.client, a.err = s.clientFor(address, a.region, false); a.err == nil && a.members == nil {
 			a.askMembers(ctx, s.settings.Timeout)
 		}

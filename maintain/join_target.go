@@ -102,9 +102,8 @@ func gossipAddress(ip netip.Addr, port uint16) string {
 	return netip.AddrPortFrom(ip, port).String()
 }
 
-// keepOneIPVersion drops a name's servers of one IP version if those of the other are enough, because a
-// server advertises only one address. It prefers a version whose servers are all members, and then one
-// with a server that has responded.
+// keepOneIPVersion returns a name's servers of one IP version, because a server advertises only one address.
+// It prefers a version whose servers are all members, and then one with a server that has responded.
 func (f *facts) keepOneIPVersion(servers []*server) []*server {
 	i := slices.IndexFunc(servers, func(t *server) bool { return len(t.ips) > 0 && t.ips[0].Is6() })
 	if i <= 0 {
