@@ -51,7 +51,8 @@ import (
 // without a scheme.
 //
 // WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
-// returns are not retried, and use only the credentials and TLS settings of config. A token from an
+// returns are not retried, and use only the credentials and TLS settings of config. If that has a token
+// and there is a token file, they use what the file held when NewClient was called. A token from an
 // option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
 // alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
 // is the first address.
