@@ -4,12 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json/v2"
 	"errors"
 	"io"
 	"net/http"
 	"net/url"
-
-	jsonv2 "github.com/go-json-experiment/json"
 
 	"github.com/nomad-go/nomad/internal/transport"
 )
@@ -47,7 +46,7 @@ func (c *Client) newRequest(ep *endpoint, query url.Values) *request {
 
 // newJSONRequest is like newRequest, but encodes body as JSON and attaches it to the request.
 func (c *Client) newJSONRequest(ep *endpoint, body any) (*request, error) {
-	encoded, err := jsonv2.Marshal(body)
+	encoded, err := json.Marshal(body)
 	if err != nil {
 		return nil, invalidArgument(ep.name, "%v", err)
 	}

@@ -3,14 +3,13 @@ package agentconfig
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"io"
 	"log/slog"
 	"reflect"
 	"regexp"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/secret"

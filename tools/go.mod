@@ -1,7 +1,7 @@
 // Tools for work on this repository. They are a module of their own so that users of the library do not get them.
 module github.com/nomad-go/nomad/tools
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	golang.org/x/exp/cmd/apidiff

@@ -6,15 +6,13 @@ package lenient
 import (
 	"encoding"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"reflect"
 	"strconv"
 	"strings"
 	"time"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-	jsonv1 "github.com/go-json-experiment/json/v1"
 )
 
 var (
@@ -23,7 +21,7 @@ var (
 		jsontext.AllowDuplicateNames(true), // looking for them would take a third of the time
 		jsonv2.WithUnmarshalers(jsonv2.JoinUnmarshalers(jsonv2.UnmarshalFromFunc(decodeDuration), jsonv2.UnmarshalFromFunc(DecodeTexts))),
 	)
-	tolerant = jsonv2.JoinOptions(options, jsonv1.ReportErrorsWithLegacySemantics(true)) // decoding continues after a value that does not fit
+	tolerant = jsonv2.JoinOptions(options, json.ReportErrorsWithLegacySemantics(true)) // decoding continues after a value that does not fit
 )
 
 // Unmarshal decodes a JSON object into the struct that out points to. A time.Duration may be a number of nanoseconds, or

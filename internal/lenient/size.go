@@ -2,19 +2,18 @@ package lenient
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // Decode decodes a JSON value that is not null. Logs and host data hold whatever bytes a machine has, so invalid UTF-8 is replaced.
-func Decode(document []byte, out any, opts ...jsonv2.Options) error {
+func Decode(document []byte, out any, opts ...json.Options) error {
 	if string(bytes.TrimSpace(document)) == "null" {
 		return errors.New("it is null")
 	}
-	return jsonv2.Unmarshal(document, out, append(opts, jsontext.AllowInvalidUTF8(true))...)
+	return json.Unmarshal(document, out, append(opts, jsontext.AllowInvalidUTF8(true))...)
 }
 
 // minLimit is the lowest limit in bytes by which values are counted.

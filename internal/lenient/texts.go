@@ -2,12 +2,11 @@ package lenient
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"hash/maphash"
 	"sync"
 	"unicode/utf8"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // DecodeTexts decodes a map of texts, such as the tags of a member, in half of the time and memory that package json takes.
@@ -23,7 +22,7 @@ func DecodeTexts(dec *jsontext.Decoder, out *map[string]string) error {
 		*out = texts
 		return nil
 	}
-	return jsonv2.Unmarshal(value, out, dec.Options(), jsonv2.WithUnmarshalers(nil))
+	return json.Unmarshal(value, out, dec.Options(), json.WithUnmarshalers(nil))
 }
 
 // sharedTexts are names and values that were decoded before, by their hash. Members have most of them in common.

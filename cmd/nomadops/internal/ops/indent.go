@@ -2,17 +2,16 @@ package ops
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"io"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // jsonIndent is the indentation of one level in the JSON files that nomadops writes.
 const jsonIndent = "  "
 
 // verbatimJSON makes a decoder and an encoder pass on all names and strings as they are.
-var verbatimJSON = jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true))
+var verbatimJSON = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true))
 
 // indentedSize returns how many bytes writeIndented writes for a compact JSON document that ends
 // with a newline.

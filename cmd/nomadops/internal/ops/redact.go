@@ -2,14 +2,13 @@ package ops
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"io"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"unicode"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/show"
