@@ -120,7 +120,7 @@ func (a *Agent) Profile(ctx context.Context, opts ProfileOptions) (io.ReadCloser
 // none, but a client agent would pass a request without a target on to a server.
 func (c *Client) ownProfileTarget(ctx context.Context) (Target, error) {
 	r := c.newRequest(selfEndpoint, nil)
-	self, err := get[Self](ctx, c, r)
+	self, err := c.get[Self](ctx, r)
 	switch {
 	case err == nil && self.Member.Status == StatusNone:
 		return OnNode(self.Stats.NodeID()), nil

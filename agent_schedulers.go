@@ -64,7 +64,7 @@ var schedulersEndpoint = &endpoint{name: "Schedulers", method: http.MethodGet, p
 //
 // Endpoint: GET /v1/agent/schedulers
 func (a *Agent) Schedulers(ctx context.Context) (*Schedulers, error) {
-	return get[Schedulers](ctx, a.client, a.client.newRequest(schedulersEndpoint, nil))
+	return a.client.get[Schedulers](ctx, a.client.newRequest(schedulersEndpoint, nil))
 }
 
 // SchedulerConfig is the configuration of a server's scheduler workers.
@@ -103,7 +103,7 @@ var schedulerConfigEndpoint = &endpoint{name: "SchedulerConfig", method: http.Me
 //
 // Endpoint: GET /v1/agent/schedulers/config
 func (a *Agent) SchedulerConfig(ctx context.Context) (*SchedulerConfig, error) {
-	return get[SchedulerConfig](ctx, a.client, a.client.newRequest(schedulerConfigEndpoint, nil))
+	return a.client.get[SchedulerConfig](ctx, a.client.newRequest(schedulerConfigEndpoint, nil))
 }
 
 var updateSchedulerConfigEndpoint = &endpoint{name: "UpdateSchedulerConfig", method: http.MethodPut, path: "/v1/agent/schedulers/config", role: "server", acl: "agent:write", since: "1.2.4"}
@@ -134,7 +134,7 @@ func (a *Agent) UpdateSchedulerConfig(ctx context.Context, config *SchedulerConf
 	if err != nil {
 		return nil, err
 	}
-	updated, err := get[SchedulerConfig](ctx, a.client, r)
+	updated, err := a.client.get[SchedulerConfig](ctx, r)
 	if err != nil {
 		return nil, err
 	}

@@ -122,5 +122,5 @@ func decodeSelf(body []byte, out any) error {
 //
 // Endpoint: GET /v1/agent/self
 func (a *Agent) Self(ctx context.Context) (*Self, error) {
-	return get[Self](ctx, a.client, a.client.newRequest(selfEndpoint, nil))
+	return a.client.get[Self](ctx, a.client.newRequest(selfEndpoint, nil))
 }

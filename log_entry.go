@@ -77,7 +77,7 @@ type LogEntry struct {
 
 // MarshalJSON encodes the entry as JSON, using the names in its struct tags.
 func (e LogEntry) MarshalJSON() ([]byte, error) {
-	// Always encode with encoding/json, because json/v2 would write a json.Number as a string.
+	// A log can contain invalid UTF-8, which encoding/json replaces and encoding/json/v2 refuses.
 	type entry LogEntry
 	return json.Marshal(entry(e))
 }

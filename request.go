@@ -101,7 +101,7 @@ func (c *Client) do(ctx context.Context, r *request, out any) (*http.Response, e
 }
 
 // get sends r and decodes the response into a new T.
-func get[T any](ctx context.Context, c *Client, r *request) (*T, error) {
+func (c *Client) get[T any](ctx context.Context, r *request) (*T, error) {
 	out := new(T)
 	if _, err := c.do(ctx, r, out); err != nil {
 		return nil, err

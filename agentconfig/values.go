@@ -50,14 +50,14 @@ func (e Endpoint) redactAsAddress() string {
 	if match := provider.FindStringSubmatch(text); match != nil {
 		return "provider=" + match[1] + " <redacted>"
 	}
-	if at := strings.LastIndexByte(text, '@'); at >= 0 {
-		scheme, _, found := strings.Cut(text[:at], "://")
+	if login, host, found := strings.CutLast(text, "@"); found {
+		scheme, _, found := strings.Cut(login, "://")
 		if found {
 			scheme += "://"
 		} else {
 			scheme = ""
 		}
-		text = scheme + "<redacted>" + text[at:]
+		text = scheme + "<redacted>@" + host
 	}
 	if address, _, found := strings.Cut(text, "?"); found {
 		return address + "?<redacted>"
@@ -113,8 +113,8 @@ func (s *Setting) UnmarshalJSON(value []byte) error {
 func (s Setting) hasSameValue(other Setting) bool {
 	// By default, Canonicalize rounds integers above 2^53, so different ones could become equal.
 	exactIntegers := jsontext.CanonicalizeRawInts(false)
-	a := jsontext.Value(s.Reveal())
-	b := jsontext.Value(other.Reveal())
+	a := s.Reveal()
+	b := other.Reveal()
 	if a.Canonicalize(exactIntegers) != nil || b.Canonicalize(exactIntegers) != nil {
 		return false
 	}

@@ -131,8 +131,7 @@ func makeChecker(dir, vars string, packages ...string) (*checker, error) {
 	list.Dir = dir
 	output, err := list.Output()
 	if err != nil {
-		var failed *exec.ExitError
-		if errors.As(err, &failed) {
+		if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 			err = fmt.Errorf("%w: %s", err, failed.Stderr)
 		}
 		return nil, err

@@ -37,9 +37,9 @@ func (s *search) findTargets(ctx context.Context, addresses []string) {
 func resolve(ctx context.Context, address string, timeout time.Duration) []*server {
 	target := server{given: address, joinAddress: address, acceptsNameless: true}
 	hostAndPort := address
-	if i := strings.LastIndex(address, "/"); i >= 0 {
-		target.name = address[:i]
-		hostAndPort = address[i+1:]
+	if name, rest, found := strings.CutLast(address, "/"); found {
+		target.name = name
+		hostAndPort = rest
 	}
 	host, port, err := net.SplitHostPort(hostAndPort)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"uuid"
 )
 
 // must returns value, or panics if err is not nil. It is for errors from which a test could not
@@ -33,5 +34,5 @@ type object = map[string]any
 // idOf derives a UUID from parts, so that IDs are the same in every run.
 func idOf(parts ...string) string {
 	sum := sha256.Sum256([]byte(strings.Join(parts, "\x00")))
-	return fmt.Sprintf("%x-%x-%x-%x-%x", sum[0:4], sum[4:6], sum[6:8], sum[8:10], sum[10:16])
+	return uuid.UUID(sum[:16]).String()
 }

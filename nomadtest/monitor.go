@@ -228,9 +228,9 @@ var unitSuffixes = []string{
 func checkService(service string) error {
 	name := service
 	suffix := "service"
-	if dot := strings.LastIndexByte(service, '.'); dot >= 0 {
-		name = strings.ReplaceAll(service[:dot], ".", "")
-		suffix = service[dot+1:]
+	if before, after, found := strings.CutLast(service, "."); found {
+		name = strings.ReplaceAll(before, ".", "")
+		suffix = after
 	}
 	switch {
 	case len(service) > 255:

@@ -23,7 +23,7 @@ func TestSecretIsNotPrinted(t *testing.T) {
 		"field": struct{ S secret.Secret }{s}, "field that is not exported": struct{ s secret.Secret }{s},
 		"slice": []secret.Secret{s}, "key": map[secret.Secret]int{s: 1}, "value": map[string]secret.Secret{"a": s},
 	} {
-		for _, verb := range strings.Split("%v %+v %#v %s %q %x %X %d %t %p %T %w %o %c %U %e", " ") {
+		for verb := range strings.SplitSeq("%v %+v %#v %s %q %x %X %d %t %p %T %w %o %c %U %e", " ") {
 			assertHidden(t, fmt.Sprintf(verb, value), name+" "+verb)
 		}
 		var log bytes.Buffer

@@ -150,8 +150,7 @@ func (a *upgradedAgent) fillGaps(t *testing.T, since time.Time) (messages string
 		}
 	}
 	// The handlers need up to a second to notice that a response was closed.
-	time.Sleep(2 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(2 * time.Second)
 	return strings.Join(stored, " "), synced
 }
 
@@ -242,8 +241,7 @@ func TestLoopEndsWhileGapsAreFilled(t *testing.T) {
 					}
 					cancel()
 				}
-				time.Sleep(2 * time.Second)
-				synctest.Wait()
+				synctest.Sleep(2 * time.Second)
 				assert.Equal(t, 1, agent.requests)
 				assert.Equal(t, 1, agent.closedEarly)
 				assert.Zero(t, agent.running)

@@ -36,7 +36,7 @@ func TestNodeDiesDuringForwardedStoredLog(t *testing.T) {
 				server.Inject(serveLines("{}", liveLasts, nil), nomadtest.On("monitor"), nomadtest.Times(1))
 
 				target := nomad.OnNode(cluster.Agent("client-1").NodeID())
-				events, err := eventsOfAMinute(t, server.Client().Agent, watch.LogOptions{MonitorOptions: nomad.MonitorOptions{Target: target}})
+				events, err := eventsOfAMinute(t, server.Client().Agent, watch.LogOptions{Target: target})
 				require.NoError(t, err)
 				require.Equal(t, 1, cutShort.Hits())
 				require.Equal(t, []string{"first", string(watch.Outage), string(watch.OutageOver), "second", string(watch.Synced)}, outline(events))
@@ -62,7 +62,7 @@ func TestForwardedStoredLogOfHealthyNode(t *testing.T) {
 			time.AfterFunc(10*time.Millisecond, func() { node.Log("info", "client", "new") })
 		}, nomadtest.On("monitor/export"))
 
-		opts := watch.LogOptions{MonitorOptions: nomad.MonitorOptions{Target: nomad.OnNode(node.NodeID())}}
+		opts := watch.LogOptions{Target: nomad.OnNode(node.NodeID())}
 		events, err := eventsOfAMinute(t, server.Client().Agent, opts)
 		require.NoError(t, err)
 		require.Equal(t, []string{"stored", string(watch.Synced), "new"}, outline(events))

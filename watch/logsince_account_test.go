@@ -193,7 +193,7 @@ func TestLogSinceAccount(t *testing.T) {
 			var doubts []doubt
 			var complete time.Time // since when the log before was open
 			opened, got := time.Now(), map[string]int{}
-			for event := range watch.LogSince(ctx, agent.Client().Agent, since, watch.LogOptions{MonitorOptions: nomad.MonitorOptions{Level: level}}) {
+			for event := range watch.LogSince(ctx, agent.Client().Agent, since, watch.LogOptions{Level: level}) {
 				switch event.Kind {
 				case watch.Entry:
 					message, _, _ := strings.Cut(event.Entry.Message, ":")

@@ -250,7 +250,7 @@ func TestLogSinceInTrouble(t *testing.T) {
 					since = at(test.since)
 				}
 				var got []string
-				for event, err := range watch.LogSince(ctx, agent.Client().Agent, since, watch.LogOptions{MonitorOptions: nomad.MonitorOptions{Level: nomad.LevelDebug}}) {
+				for event, err := range watch.LogSince(ctx, agent.Client().Agent, since, watch.LogOptions{Level: nomad.LevelDebug}) {
 					switch {
 					case err != nil:
 					case event.Kind == watch.Entry:

@@ -218,8 +218,7 @@ func TestStillFailed(t *testing.T) {
 						got = append(got, e)
 					}
 				})
-				time.Sleep(30 * minute)
-				synctest.Wait()
+				synctest.Sleep(30 * minute)
 				require.Len(t, got, len(test.want))
 				for i, e := range got {
 					assert.InDelta(t, test.want[i].Seconds(), e.Time.Sub(s.began).Seconds(), 20)
@@ -392,8 +391,7 @@ func TestChurn(t *testing.T) {
 			}
 			for range 40 {
 				// Some changes follow each other closely, others after a long time.
-				time.Sleep(time.Duration(random.Float64() * random.Float64() * 60 * float64(time.Second)))
-				synctest.Wait()
+				synctest.Sleep(time.Duration(random.Float64() * random.Float64() * 60 * float64(time.Second)))
 				change()
 			}
 		})

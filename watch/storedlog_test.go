@@ -81,7 +81,7 @@ func (j *slowJournal) start(t *testing.T) *nomadtest.Cluster {
 // readJournal reads the last ten minutes of a journal, and stops at Synced, as nomadops bundle does.
 func readJournal(ctx context.Context, cluster *nomadtest.Cluster, target nomad.Target) (entries []watch.LogEvent, synced watch.LogEvent, err error) {
 	defer synctest.Wait()
-	opts := watch.LogOptions{MonitorOptions: nomad.MonitorOptions{Target: target}, Service: "nomad"}
+	opts := watch.LogOptions{Target: target, Service: "nomad"}
 	for event, err := range watch.LogSince(ctx, cluster.Client("server-1").Agent, at(-10*time.Minute), opts) {
 		if err != nil || event.Kind != watch.Entry {
 			return entries, event, err
@@ -204,8 +204,7 @@ func TestWaitForJournalEndsWithContext(t *testing.T) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.WithinDuration(t, at(10*time.Second), time.Now(), 0)
 
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		assert.Len(t, journal.periods, 2)
 		assert.Equal(t, 1, journal.completed, "the second response must not outlive the call")
 	})

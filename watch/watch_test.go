@@ -65,8 +65,7 @@ func (e *events) take() []string {
 
 // soonAfter waits until a change must have been reported.
 func soonAfter() {
-	time.Sleep(10 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(10 * time.Second)
 }
 
 // follow watches the members and the health that an agent reports.

@@ -8,9 +8,9 @@ import (
 // A serialBody is a response body that, once its request has been canceled, lets a Read in progress
 // return before it closes the underlying body.
 //
-// If the net/http of Go 1.27 notices the Close before the cancellation, it tries to drain the body
-// for 50 ms, and waits for a mutex that the Read holds. That stops the clock of a synctest bubble,
-// so the 50 ms never pass.
+// If net/http notices the Close before the cancellation, it tries to drain the body for 50 ms, and
+// waits for a mutex that the Read holds. That stops the clock of a synctest bubble, so the 50 ms
+// never pass.
 //
 // Only the Pool's responses are wrapped, because their Reads are known to end with the context. The
 // body of a custom transport, such as an io.Pipe, may block until it is closed.

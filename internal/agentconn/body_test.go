@@ -61,7 +61,7 @@ func TestCloseDuringRead(t *testing.T) {
 		header     http.Header
 	}{
 		{"Close waits for the Read of a canceled request", true, http.Header{}},
-		// The header keeps Go 1.27 from draining the body, which would stop the bubble's clock.
+		// The header keeps net/http from draining the body, which would stop the bubble's clock.
 		{"Close does not wait for any other Read", false, http.Header{"Connection": {"close"}}},
 	} {
 		inBubble(t, test.name, func(t *testing.T) {

@@ -79,7 +79,7 @@ func addUnknown(found map[string]json.RawMessage, at jsontext.Pointer, value jso
 	case value.Kind() == '[' && t.Kind() == reflect.Slice:
 		_ = jsonv2.Unmarshal(value, &elements, options)
 	case value.Kind() != 'n' && jsonv2.Unmarshal(value, reflect.New(t).Interface(), options) != nil:
-		found[string(at)] = json.RawMessage(value)
+		found[string(at)] = value
 	}
 	for name, member := range members {
 		if !isStruct {
@@ -87,7 +87,7 @@ func addUnknown(found map[string]json.RawMessage, at jsontext.Pointer, value jso
 		} else if field, ok := fieldOf(t, name); ok {
 			addUnknown(found, at.AppendToken(name), member, field.Type)
 		} else {
-			found[string(at.AppendToken(name))] = json.RawMessage(member)
+			found[string(at.AppendToken(name))] = member
 		}
 	}
 	for i, element := range elements {

@@ -201,7 +201,7 @@ func (s *streamBody) Read(p []byte) (int, error) {
 }
 
 // Close ends the stream. It cancels the context first, which interrupts a Read that is in progress.
-// Otherwise, from Go 1.27 on, net/http would wait for that Read in order to drain the body.
+// Otherwise net/http would wait for that Read in order to drain the body.
 func (s *streamBody) Close() error {
 	s.attempt.end()
 	s.watchdog.Stop()

@@ -2,6 +2,7 @@ package transport_test
 
 import (
 	"io"
+	"maps"
 	"net/http"
 	"strings"
 	"sync"
@@ -25,9 +26,7 @@ type journal struct {
 }
 
 func (j *journal) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	for name, values := range j.header {
-		w.Header()[name] = values
-	}
+	maps.Copy(w.Header(), j.header)
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	switch body, _ := io.ReadAll(r.Body); {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -16,6 +15,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/stretchr/testify/require"
 
@@ -121,7 +121,7 @@ func sleepUpTo(d time.Duration) { time.Sleep(rand.N(d)) }
 
 // rotateToken empties the file, replaces it by one with another token, and revokes the old one.
 func (s *trouble) rotateToken() (token string, err error) {
-	token = fmt.Sprintf("%08x-0000-4000-8000-%012x", rand.Uint32(), rand.Uint32())
+	token = uuid.New().String()
 	s.valid.Store([2]string{s.valid.Load().([2]string)[0], token})
 	err = os.WriteFile(s.token, nil, 0o600)
 	sleepUpTo(time.Second)

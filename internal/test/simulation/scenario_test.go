@@ -130,7 +130,7 @@ func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choi
 
 // between returns a multiple of tick that is at least low and less than high.
 func between(r *rand.Rand, low, high time.Duration) time.Duration {
-	return (low + time.Duration(r.Int64N(int64(high-low)))).Truncate(tick)
+	return (low + r.N(high-low)).Truncate(tick)
 }
 
 // draw returns the scenario of a seed.

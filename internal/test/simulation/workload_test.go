@@ -162,7 +162,7 @@ func (s *scenario) drawCalls(r *rand.Rand) {
 		case id == idleAt:
 			due += between(r, 15*second, 60*second)
 		case s.load != "bursts":
-			due += time.Duration(r.Int64N(int64(pause)))
+			due += r.N(pause)
 		case id%burst == 0:
 			due += between(r, second, 20*second)
 		}

@@ -201,8 +201,9 @@ func (b *bundler) addStoredLog(ctx context.Context, r *markingRoute, p *part) er
 		p.Notes = append(p.Notes, note)
 	}
 	opts := watch.LogOptions{
-		MonitorOptions: nomad.MonitorOptions{Level: nomad.LevelTrace, Target: r.target},
-		Service:        b.opts.service,
+		Level:   nomad.LevelTrace,
+		Target:  r.target,
+		Service: b.opts.service,
 	}
 	for event, err := range watch.LogSince(ctx, r, agentSince, opts) {
 		if event.Kind == watch.Entry {

@@ -92,8 +92,9 @@ func (s *logSource) read(ctx context.Context) error {
 
 	level, _ := nomad.ParseLogLevel(s.opts.level) // The flag has validated the level.
 	logOpts := watch.LogOptions{
-		MonitorOptions: nomad.MonitorOptions{Level: level, Target: s.route.target},
-		Service:        s.opts.service,
+		Level:   level,
+		Target:  s.route.target,
+		Service: s.opts.service,
 	}
 	since, clockErr := s.startOnAgentClock(ctx)
 	if isTimeout(clockErr) && s.route.hasOnlyAddress() {

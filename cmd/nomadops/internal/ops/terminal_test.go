@@ -69,8 +69,7 @@ func sampleScreens(t *testing.T, width int, args ...string) (screens []string, a
 	var running sync.WaitGroup
 	running.Go(func() { assert.Zero(t, Run(ctx, args, terminal, terminal)) })
 	for range 600 {
-		time.Sleep(100 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(100 * time.Millisecond)
 		if text := terminal.String(); text != "" {
 			parts := strings.Split(text, clearScreen)
 			screens = append(screens, parts[len(parts)-1])
