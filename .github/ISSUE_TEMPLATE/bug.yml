@@ -28,6 +28,6 @@ body:
     attributes:
       label: Versions
       description: Of this library, of Go (go version) and of Nomad (nomad version).
-      placeholder: v1.0.0, go1.26.8, Nomad 2.0.5
+      placeholder: v1.0.0, go1.27.5, Nomad 2.0.5
     validations:
       required: true
