@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/nomad-go/nomad/agentconfig"
+	"github.com/nomad-go/nomad/internal/transport"
 )
 
 const addressForms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
@@ -159,66 +160,50 @@ func checkServerAddress(call, address string) error {
 	return invalidArgument(call, "address %q: want host:port or host", address)
 }
 
-// escapePath returns path in fully escaped form. The input may be escaped fully, partly or not at
-// all. It rejects a path that an agent would resolve to a different one: agents treat /v1/var/a//b
-// as /v1/var/a/b, and /v1/var/a/../b as /v1/var/b.
-func escapePath(path string) (string, error) {
-	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") {
-		return "", errors.New("want one such as /v1/jobs")
+// chooseScheme sets the scheme of each address that lacks one. It is https if TLS is configured, and
+// otherwise that of the other addresses, or of those that the Client had before Client.With. If
+// nothing decides, it is http, and no credentials may be sent unless all hosts are on loopback.
+func (s *settings) chooseScheme() {
+	s.namedScheme = cmp.Or(namedScheme(s.config.Addresses), s.namedScheme)
+	scheme := s.namedScheme
+	if s.tls != nil || s.tlsConfig != nil {
+		scheme = "https"
 	}
-	if strings.ContainsAny(path, "?#") {
-		return "", errors.New("it has a query or fragment in it: use Query, and %3F and %23 in a name")
-	}
-	if strings.Contains(path, "//") {
-		return "", errors.New("it has // in it: use %2F for a slash in a name, as url.PathEscape does")
-	}
-	var escaped strings.Builder
-	escaped.Grow(len(path))
-	for part := range strings.SplitSeq(path[1:], "/") {
-		name, err := url.PathUnescape(part)
-		if err != nil || name == "." || name == ".." {
-			return "", errors.New("it has . or .. or an invalid escape in it")
+	s.config.SchemeErr = nil
+	for _, address := range s.config.Addresses {
+		if scheme == "" && s.config.SchemeErr == nil && !isLoopback(address.Hostname()) {
+			s.config.SchemeErr = fmt.Errorf("the address %q has no scheme, so a token or password would be sent in clear: "+
+				"begin it with https://, or with http:// if the agent has no TLS", address.Host)
 		}
-		escaped.WriteByte('/')
-		escaped.WriteString(url.PathEscape(name))
-	}
-	return escaped.String(), nil
-}
-
-// httpToken matches a valid header name or method name, which RFC 9110 calls a token.
-var httpToken = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
-
-// reservedHeaders lists the headers that callers may not set, because an option or the connection
-// sets them. Each value is the explanation for the error message.
-var reservedHeaders = map[string]string{
-	"X-Nomad-Token":     "use WithToken or WithTokenFile",
-	"User-Agent":        "use WithUserAgent",
-	"Accept-Encoding":   "use WithCompression",
-	"Host":              "it is set from the address",
-	"Content-Length":    "it belongs to the connection",
-	"Transfer-Encoding": "it belongs to the connection",
-	"Connection":        "it belongs to the connection",
-	"Upgrade":           "it belongs to the connection",
-}
-
-// checkHeader returns an error if a header is reserved, or if its name or a value is invalid.
-func checkHeader(name string, values ...string) error {
-	if !httpToken.MatchString(name) {
-		return errors.New("not the name of a header")
-	}
-	if why := reservedHeaders[name]; why != "" {
-		return errors.New(why)
-	}
-	return checkHeaderValues(values...)
-}
-
-// checkHeaderValues returns an error if a value contains a character that is not allowed in a
-// header, such as a line break.
-func checkHeaderValues(values ...string) error {
-	for _, value := range values {
-		if strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }) {
-			return errors.New("the value has a character that a header cannot carry")
+		if address.Scheme == "" {
+			address.Scheme = cmp.Or(scheme, "http")
 		}
 	}
-	return nil
+}
+
+// checkScheme returns an error if the Client would send its token or password over http, although
+// the program has not asked for that scheme.
+func (s *settings) checkScheme() error {
+	if s.config.Token == (transport.Token{}) && s.config.Header.Get("Authorization") == "" {
+		return nil
+	}
+	return s.config.SchemeErr
+}
+
+// isLoopback reports whether host is localhost or a loopback IP address.
+func isLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost")
+}
+
+// namedScheme returns the scheme that the addresses name, or "" if none does. If they name both
+// schemes, it returns https.
+func namedScheme(addresses []*url.URL) string {
+	var scheme string
+	for _, address := range addresses {
+		if scheme != "https" && address.Scheme != "" {
+			scheme = address.Scheme
+		}
+	}
+	return scheme
 }
