@@ -20,7 +20,10 @@
 // The functions take the options of package survey, and one list can serve all three. They ask each
 // server at its own HTTP address, which is guessed as [survey.WithAddress] describes, and
 // [survey.WithOnWait] logs why they wait. If you can reach only a load balancer, pass
-// [survey.WithUncheckedServers].
+// [survey.WithUncheckedServers]. Join ignores that option, and has [WithUncheckedJoins] instead.
+//
+// If the servers that the Client lists will be replaced, make it with [nomad.WithDiscovery]. The
+// functions then follow the new ones.
 //
 // No check reserves anything, so run only one of these functions in a region at a time. Give each a
 // context with a deadline.

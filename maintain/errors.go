@@ -22,19 +22,27 @@ func (e refusal) Error() string        { return e.text }
 func (e refusal) Is(target error) bool { return errors.Is(e.kind, target) }
 
 // notChecked is the end of an error about a server that could not be asked at its own address. It is
-// a survey.ErrNotChecked. Its value completes the sentence "to ..., use survey.WithUncheckedServers".
-type notChecked string
+// a survey.ErrNotChecked. Its fields complete the sentence "to purpose, use optOut".
+type notChecked struct{ purpose, optOut string }
+
+func adviseUncheckedServers(purpose string) notChecked {
+	return notChecked{purpose, "survey.WithUncheckedServers"}
+}
+
+func adviseUncheckedJoins(purpose string) notChecked {
+	return notChecked{purpose, "maintain.WithUncheckedJoins"}
+}
 
 func (notChecked) Is(target error) bool { return target == survey.ErrNotChecked }
 
 func (e notChecked) Error() string {
-	return e.Advice("NOMAD_ADDR or nomad.WithAddresses", "survey.WithPort", "survey.WithUncheckedServers")
+	return e.Advice("NOMAD_ADDR or nomad.WithAddresses", "survey.WithPort", e.optOut)
 }
 
 // Advice returns the text of the error with the given names for the list of addresses, the port and
 // the opt-out. The command nomadops calls it with the names of its flags.
 func (e notChecked) Advice(addresses, port, optOut string) string {
-	return fmt.Sprintf("if its address is wrong, add it to %s, or use %s; to %s, use %s", addresses, port, string(e), optOut)
+	return fmt.Sprintf("if its address is wrong, add it to %s, or use %s; to %s, use %s", addresses, port, e.purpose, optOut)
 }
 
 // problems lists the reasons why a procedure has not finished.

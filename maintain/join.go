@@ -16,38 +16,57 @@ import (
 )
 
 // Join joins the servers at the given gossip addresses to the Client's, and waits until they and the
-// servers that the Client lists are alive members. It is safe to run it again.
+// servers that the Client lists are alive members. It is safe to run it again. Give the addresses that
+// the servers advertise, or names that this machine resolves to them, in the forms of [nomad.Agent.Join].
 //
-// Give the addresses that the servers advertise, or names that this machine resolves to them, in the
-// forms of [nomad.Agent.Join]. If the Client's servers have data, Join does not wait for a listed address
-// at which nothing responds, such as that of a removed server.
+// A join cannot be undone, so Join first asks each server at its own HTTP address. It fails with
+// [nomad.ErrConflict] if the join would merge two clusters of a region, or if a server has another
+// member's address or ID, so [Remove] a dead member first. A new server with bootstrap_expect = 1 is
+// already a cluster of its own. Join waits for a server that it cannot ask ([survey.ErrNotChecked]).
 //
-// A join cannot be undone, so Join first asks the servers over HTTP, and makes none unless:
+// It fails at once if none of the Client's agents responds, and with [nomad.ErrJoinFailed] for another
+// gossip key. When the context ends, the error wraps the context's error and the last reason for waiting.
 //
-//  1. No region has two separate clusters ([nomad.ErrConflict]). A new server with
-//     bootstrap_expect = 1 is already a cluster of its own.
-//  2. No running server has the address or the ID of a member with another name ([nomad.ErrConflict]),
-//     so [Remove] a dead member first. With ACLs, an empty server cannot tell its name, so if it has
-//     the dead member's, give its address as NAME.REGION/ADDRESS.
-//  3. Both servers have responded at their own HTTP addresses ([survey.ErrNotChecked]), unless they are
-//     in one gossip pool already.
+// It requires the ACL capability node:read and, from Nomad 2.1 on, agent:write. With ACLs and no token,
+// names and IDs are not compared, and Join waits until the servers are Raft peers.
+//
+// # Checks
+//
+// Join makes no join unless:
+//
+//  1. No region has two separate clusters. The error says that they "may be" separate if a leader has
+//     not confirmed it, because a new follower can look like that while it reads the log.
+//  2. No running server has the address or the ID of a member with another name.
+//  3. Both servers have responded at their own HTTP addresses, unless they are in one gossip pool already.
 //  4. Empty servers, which bootstrap once they have met, are known not to replace a region that has
-//     data ([survey.ErrNotChecked]). For a new region, all addresses must therefore respond.
+//     data. For a new region, all addresses must therefore respond, and so must each member of that
+//     region that an empty server lists, even one that has left.
 //
-// [survey.WithUncheckedServers] waives 3 and 4 for servers that cannot be asked. A guessed address gets no
+// [WithUncheckedJoins] waives 3 and 4 for servers that cannot be asked. A guessed address gets no
 // credentials unless it shows the cluster's peers. For a server that is not a member, the function of
 // [survey.WithAddress] gets its gossip address, also as the Name unless the address begins with one.
 //
-// With ACLs, a server tells its ID and its members only after its join. A cloned ID is then reported
-// afterwards, and so is a dead member's address if the Client lists only the new server. An empty server
-// that has joined another cluster without a quorum goes unnoticed.
+// # Addresses that do not respond
 //
-// Join fails at once if none of the Client's agents responds, and with [nomad.ErrJoinFailed] for another
-// gossip key. When the context ends, the error wraps the context's error and the last reason for waiting.
+// If the Client's servers have data, Join passes over a listed address at which nothing responds, such as
+// that of a removed server, once it has added a server, or if no server is lacking as
+// [survey.Cluster.MayStop] describes. With [nomad.WithDiscovery], it takes 10 to 15 s longer while the
+// first address's machine is off.
 //
-// It requires the ACL capability node:read and, from Nomad 2.1 on, agent:write. A token that the
-// Client's servers refuse although they have a leader adds no server ([nomad.ErrPermissionDenied]).
-// Without a token, names and IDs are not compared, and Join waits until the servers are Raft peers.
+// # ACLs
+//
+// An empty server tells its name, its ID and its members only after its join. If it has the name and the
+// address of a member that is dead or leaving, give its address as NAME.REGION/ADDRESS. A cloned ID is
+// reported after the join, and so is a dead member's address if the Client lists only the new server. An
+// empty server that has joined another cluster without a quorum goes unnoticed.
+//
+// If the Client's servers have a leader and refuse the token, Join adds no server
+// ([nomad.ErrPermissionDenied]). If the Client lists only the new server, that one makes the join all the
+// same, and names and IDs are not compared.
+//
+// A server with the name of a removed one is listed as leaving until it makes a join itself. If it
+// refuses that, as an empty one does from Nomad 2.1 on, Join calls [nomad.Agent.ForceLeave] for it. The
+// running server refutes the leave, which makes it alive.
 func Join(ctx context.Context, client *nomad.Client, addresses []string, opts ...survey.Option) error {
 	settings, err := readSettings("Join", client, opts)
 	if err != nil {
@@ -107,8 +126,8 @@ func (j *joiner) attempt(ctx context.Context) (problems, error) {
 			return nil, problems{d.conflict}
 		}
 		if d.next == nil {
-			for _, address := range d.joined {
-				j.settings.OnJoinNote("joined " + address)
+			for _, note := range d.notes {
+				j.settings.OnJoinNote(note)
 			}
 			return d.missing, nil
 		}
@@ -131,6 +150,7 @@ func (j *joiner) take(ctx context.Context, s *step, maker *answer) error {
 	case err == nil:
 		record.hasSucceeded = true
 		j.past.hasJoinedEmpties = j.past.hasJoinedEmpties || s.joinsEmpties
+		j.past.hasAddedServer = j.past.hasAddedServer || s.addsServer
 		if result.Warning != "" {
 			j.settings.OnJoinNote(result.Warning)
 		}

@@ -97,7 +97,7 @@ type askOptions struct {
 // ask asks an agent for its members, its regions, its Raft peers and its leader. Only the members need a
 // token, and nothing needs a leader.
 func (o *observer) ask(ctx context.Context, address string, known *memory, opts askOptions) *answer {
-	a := &answer{address: address, region: opts.region, regionPeers: map[string][]string{}}
+	a := &answer{address: address, region: opts.region, regionPeers: map[string][]string{}, isConfirmed: map[string]bool{}}
 	if a.client, a.err = o.clientFor(address, opts.region, opts.isAnonymous); a.err != nil {
 		return a
 	}
@@ -140,8 +140,8 @@ func (o *observer) askRaft(ctx context.Context, a *answer) error {
 	if err := o.get(ctx, a, "/v1/status/peers", stale, &a.peers); err != nil {
 		return refuse(err, "it has not listed the Raft peers: %s", reach.Reason(err))
 	}
-	if own := a.ownRegions(); len(own) == 1 {
-		a.regionPeers[own[0]] = a.peers
+	if own := a.ownRegion(); own != "" {
+		a.regionPeers[own] = a.peers
 	}
 	if a.isEmpty() {
 		return nil

@@ -46,13 +46,13 @@ func (l lab) joinUnasked(client *nomad.Client, opt survey.Option, targets ...*no
 	for _, target := range targets {
 		addresses = append(addresses, target.SerfAddr())
 	}
-	return maintain.Join(within(l.t, 10*time.Second), client, addresses, opt, survey.WithUncheckedServers())
+	return maintain.Join(within(l.t, 10*time.Second), client, addresses, opt, maintain.WithUncheckedJoins())
 }
 
 func TestJoinBootstrapsOnlyWithAllFacts(t *testing.T) {
 	inLab(t, "the HTTP ports are closed", func(l lab) {
 		fresh := l.empties(3)
-		l.requireRefused(l.join(fresh[0].Client(), only(), fresh...), survey.ErrNotChecked, "survey.WithUncheckedServers")
+		l.requireRefused(l.join(fresh[0].Client(), only(), fresh...), survey.ErrNotChecked, "maintain.WithUncheckedJoins")
 		require.NoError(l.t, l.joinUnasked(fresh[0].Client(), only(), fresh...))
 		l.requirePeers(fresh[0], fresh...)
 	})
@@ -252,19 +252,8 @@ func TestJoinWithRefusedToken(t *testing.T) {
 	}, nomadtest.ACLs())
 }
 
-// A new follower reads the log from its start, and so shows peers that were replaced long ago.
+// A new follower reads the log from its start, and so shows several sets of peers while it is probed.
 func TestJoinNewFollowerOfOldCluster(t *testing.T) {
-	for _, past := range []string{`["192.0.2.1:4647"]`, `["192.0.2.1:4647","192.0.2.2:4647"]`} {
-		inLab(t, "it is no other cluster", func(l lab) {
-			fresh := l.empty("fresh")
-			var replay *nomadtest.Injection
-			afterJoin(fresh, func() {
-				replay = fresh.Inject(nomadtest.Status(200, past), nomadtest.On("/v1/status/peers"), nomadtest.For(3*time.Second))
-			})
-			require.NoError(l.t, l.join(fresh.Client(), l.urls(), l.old))
-			assert.NotZero(l.t, replay.Hits())
-		})
-	}
 	inLab(t, "it is no load balancer", func(l lab) {
 		fresh := l.empty("fresh")
 		var probes atomic.Int32

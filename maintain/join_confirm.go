@@ -16,7 +16,7 @@ import (
 func (f *facts) findMissing() (d decision) {
 	for _, t := range f.targets {
 		if f.isDone(t) {
-			d.joined = append(d.joined, t.joinAddress)
+			d.notes = append(d.notes, "joined "+t.joinAddress)
 			continue
 		}
 		why := f.joins[t.joinAddress].failure
@@ -28,6 +28,11 @@ func (f *facts) findMissing() (d decision) {
 	for _, a := range f.listed {
 		if err := f.checkListed(a); err != nil {
 			d.missing = append(d.missing, fmt.Errorf("%s: %w", a.address, cmp.Or(f.joins[a.address].failure, err)))
+		}
+	}
+	for _, a := range f.listed {
+		if d.missing == nil && a.isSilent && !a.isRecord {
+			d.notes = append(d.notes, fmt.Sprintf("passed over %s, where nothing responds: %s", a.address, reach.Reason(a.err)))
 		}
 	}
 	return d
@@ -69,10 +74,16 @@ func (f *facts) checkMember(t *server) error {
 }
 
 // checkListed returns an error unless an agent of the Client is in the maker's pool. DNS records and load
-// balancers can also have servers that are to be joined later, and a silent address can be a removed server's.
+// balancers can also have servers that are to be joined later.
 func (f *facts) checkListed(a *answer) error {
-	isExempt := a.isRecord || a.isBalanced() || a.isSilent && !f.maker.isEmpty() || reach.IsFromClientAgent(a.err)
-	if a == f.maker || isExempt {
+	if a == f.maker || a.isRecord || a.isBalanced() || reach.IsFromClientAgent(a.err) {
+		return nil
+	}
+	if a.isSilent && !f.maker.isEmpty() {
+		// A call that adds a server must not wait for the others, or two could not be replaced in turn.
+		if lack := f.whyLacking(); lack != nil && !f.hasAddedServer {
+			return fmt.Errorf("%s; %w", reach.Reason(a.err), lack)
+		}
 		return nil
 	}
 	if a.err != nil {
@@ -86,4 +97,20 @@ func (f *facts) checkListed(a *answer) error {
 		return errors.New("it is not in the same gossip pool as the server that has made the join; add its gossip address to those to join")
 	}
 	return nil
+}
+
+// whyLacking returns an error if a silent address may be that of a server which is still to come.
+func (f *facts) whyLacking() error {
+	servers := map[string]bool{}
+	for _, a := range f.listed {
+		for _, m := range a.regionMembers() {
+			servers[reach.RaftAddress(m)] = true
+		}
+		if a.members == nil {
+			for _, peer := range a.peers {
+				servers[peer] = true
+			}
+		}
+	}
+	return reach.WhyLacking(f.maker.regionMembers(), len(servers), f.serverAddresses)
 }

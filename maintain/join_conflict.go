@@ -19,12 +19,12 @@ func (f *facts) findSecondCluster() error {
 	for i, a := range f.answers {
 		for _, b := range f.answers[i+1:] {
 			if hasTakenPeersAddress(a, b) || hasTakenPeersAddress(b, a) {
-				return separateClusters(a, b, "that use the same Raft address", a.peers, b.peers)
+				return separateClusters(a, b, "", a.peers, b.peers)
 			}
 			for _, region := range slices.Sorted(maps.Keys(a.regionPeers)) {
 				ofA, ofB := a.regionPeers[region], b.regionPeers[region]
 				if len(ofA) > 0 && len(ofB) > 0 && !overlap(a.withLeader(ofA), b.withLeader(ofB)) {
-					return separateClusters(a, b, "of the region "+show.Message(region, 100), ofA, ofB)
+					return separateClusters(a, b, region, ofA, ofB)
 				}
 			}
 		}
@@ -32,10 +32,10 @@ func (f *facts) findSecondCluster() error {
 	return nil
 }
 
-// withLeader adds the server's leader to peers, because a new follower shows the peers of the past while it
-// reads the log. A cluster of one is left as it is, because it can name the leader of another cluster.
+// withLeader adds the server's leader to the peers of its own region, because Raft can feed it the peers of
+// the past before its join. A cluster of one is left as it is, because it can name the leader of another.
 func (a *answer) withLeader(peers []string) []string {
-	if a.leader == "" || a.isOwnOnlyPeer() {
+	if isOwnRegion := overlap(peers, a.peers); !isOwnRegion || a.leader == "" || a.isOwnOnlyPeer() {
 		return peers
 	}
 	return append(slices.Clip(peers), a.leader)
@@ -69,12 +69,22 @@ func hasTakenPeersAddress(one, other *answer) bool {
 	return other.lists(func(m nomad.Member) bool { return reach.RaftAddress(m) == peer && m.ID() != self.ID() })
 }
 
-func separateClusters(a, b *answer, kind string, peersOfA, peersOfB []string) error {
+// separateClusters returns the error for two lists of peers of a region. region is empty if they have a
+// Raft address in common. Only the leaders' lists are certain enough for the advice to delete data.
+func separateClusters(a, b *answer, region string, peersOfA, peersOfB []string) error {
+	kind := "that use the same Raft address"
+	if region != "" {
+		kind = "of the region " + show.Message(region, 100)
+	}
+	verb := "may be"
+	advice := "a leader has not confirmed that, so check whether one of them has bootstrap_expect = 1, and otherwise try again later"
+	if a.isConfirmed[region] && b.isConfirmed[region] {
+		verb = "are"
+		advice = "stop a new server that has bootstrap_expect = 1, and start it again without that setting and with an empty data directory"
+	}
 	list := func(peers []string) string { return "[" + show.Message(strings.Join(peers, " "), 300) + "]" }
-	return refuse(nomad.ErrConflict, "%s and %s are separate clusters %s, with the Raft peers %s and %s; "+
-		"they were not joined, because one could lose its data; stop a new server that has bootstrap_expect = 1, "+
-		"and start it again without that setting and with an empty data directory",
-		a.address, b.address, kind, list(peersOfA), list(peersOfB))
+	return refuse(nomad.ErrConflict, "%s and %s %s separate clusters %s, with the Raft peers %s and %s, so one could overwrite the other's data; %s",
+		a.address, b.address, verb, kind, list(peersOfA), list(peersOfB), advice)
 }
 
 // findTakenPlace returns an ErrConflict if a running server has the address or the ID of a member with
@@ -185,7 +195,7 @@ func (f *facts) whyNameless(t *server) error {
 	m, ok := findMember(&nomad.Members{Members: f.members}, func(m nomad.Member) bool {
 		// The token need not be valid in the region of a member that is alive.
 		isAliveHere := m.Status == nomad.StatusAlive && slices.Contains(f.maker.ownRegions(), m.Region())
-		return t.isAt(m) && m.Name != t.name && (isAliveHere || isDead(m) && holdsAddress(m, a.regions))
+		return t.isAt(m) && m.Name != t.name && (isAliveHere || m.Status != nomad.StatusAlive && holdsAddress(m, a.regions))
 	})
 	advice := "give its address as " + show.Operand(m.Name+"/"+m.SerfAddr().String())
 	isEmpty := t.answer != nil && a.isEmpty() || t.answer == nil && len(f.namelessListed()) > 0
@@ -194,7 +204,7 @@ func (f *facts) whyNameless(t *server) error {
 		return nil
 	case t.name != "":
 		return takesPlaceOf(t.name, "address", m)
-	case isEmpty && isDead(m):
+	case isEmpty && m.Status != nomad.StatusAlive:
 		return fmt.Errorf("%w; if the server has that name, which it cannot tell before it has joined, %s",
 			takesPlaceOf("the server at "+t.joinAddress, "address", m), advice)
 	case isEmpty || a.leader != "":

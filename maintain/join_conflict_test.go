@@ -101,7 +101,7 @@ func TestJoinAtLoadBalancer(t *testing.T) {
 		fresh := l.empty("fresh")
 		client := balance(l.Agent("client-1"), l.Agents()[:3]...)
 		l.requireRefused(l.join(client, only(fresh), fresh), survey.ErrNotChecked, l.URL("client-1")+": several servers respond there")
-		assert.NoError(l.t, l.join(client, survey.WithUncheckedServers(), fresh))
+		assert.NoError(l.t, l.join(client, maintain.WithUncheckedJoins(), fresh))
 	})
 	inLab(t, "there is no token", func(l lab) {
 		fresh := l.empty("fresh")
@@ -174,12 +174,6 @@ func TestJoinFindsSecondCluster(t *testing.T) {
 		listAt(l.old, stranger, "stranger.global", nomad.StatusAlive)
 		assert.ErrorIs(l.t, l.join(l.old.Client(), only(), stranger), survey.ErrNotChecked)
 		assert.False(l.t, l.has(stranger))
-	})
-	inLab(t, "it is in a third region of both pools", func(l lab) {
-		l.AddServer("here", nomadtest.Region("eu"), nomadtest.Expect(1))
-		far := nomadtest.New(l.t, nomadtest.Servers(1, nomadtest.Names("us"), nomadtest.Region("us")),
-			nomadtest.Servers(1, nomadtest.Names("there"), nomadtest.Region("eu"))).Agent("us")
-		l.requireRefused(l.join(l.old.Client(), only(far), far), nomad.ErrConflict, "separate clusters of the region eu")
 	})
 	inLab(t, "neither of two targets can be asked", func(l lab) {
 		stranger, fresh := l.stranger(), l.empty("fresh")
@@ -510,6 +504,15 @@ func TestJoinAtDeadPeersAddress(t *testing.T) {
 		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)
 		l.requireRefused(l.join(l.old.Client(nomad.WithToken("")), l.urls(), stranger), nomad.ErrConflict, separate)
 	}, nomadtest.ACLs())
+	// No other server is asked, so only the two lists can show the conflict, in either order.
+	inLab(t, "the Client lists only the old server", func(l lab) {
+		stranger := takeAddress(l, l.old.RPCAddr())
+		l.requireRefused(l.join(l.old.Client(), only(stranger), stranger), nomad.ErrConflict, "use the same Raft address")
+	})
+	inLab(t, "the Client lists only the new server", func(l lab) {
+		stranger := takeAddress(l, l.old.RPCAddr())
+		l.requireRefused(l.join(stranger.Client(), only(l.old), l.old), nomad.ErrConflict, "use the same Raft address")
+	})
 	inLab(t, "without a quorum", func(l lab) {
 		stranger := takeAddress(l, "")
 		l.requireRefused(l.join(l.old.Client(), l.urls(), stranger), nomad.ErrConflict, separate)

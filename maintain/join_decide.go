@@ -9,6 +9,9 @@ package maintain
 //  3. Both servers have answered at their own addresses, unless they are in one pool already (whyNotJoin).
 //  4. Empty servers, which bootstrap once enough of them have met, meet only if it is known that no other
 //     server has their region's data (whyNotMeet).
+//
+// WithUncheckedJoins waives 3 and 4 for servers that cannot be asked. With ACLs and without a token, no
+// server lists its members, so 2 cannot be checked, and the Raft peers alone show that a server has joined.
 
 import (
 	"cmp"
@@ -25,7 +28,7 @@ type decision struct {
 	conflict error
 	next     *step
 	missing  problems
-	joined   []string // joined has the addresses of the targets that are members.
+	notes    []string // notes names the targets that are members, and the addresses that were passed over.
 }
 
 // A step is one join. It is made by the maker, or by a new server with the maker's gossip address.
@@ -37,6 +40,7 @@ type step struct {
 	label        string // label names the new server in messages.
 	leaving      string // leaving is the new server's name if the maker lists it as leaving.
 	joinsEmpties bool
+	addsServer   bool // addsServer is set if the new server is no member yet.
 }
 
 // decide says what Join does next. It sends no request, and changes nothing.
@@ -62,7 +66,7 @@ func (f *facts) makersJoins() []step {
 		if f.isDone(t) || f.whyNotJoin(t) != nil {
 			continue
 		}
-		s := step{from: f.maker, address: t.joinAddress, key: t.joinAddress, label: t.given}
+		s := step{from: f.maker, address: t.joinAddress, key: t.joinAddress, label: t.given, addsServer: f.checkMember(t) != nil}
 		if whyUnasked(t) != nil || hasData(t.answer) {
 			first = append(first, s)
 			continue
@@ -81,7 +85,7 @@ func (f *facts) ownJoins() []step {
 	}
 	var steps []step
 	add := func(a *answer, label, leaving string) {
-		steps = append(steps, step{from: a, address: self.SerfAddr().String(), key: a.address, label: label, leaving: leaving})
+		steps = append(steps, step{from: a, address: self.SerfAddr().String(), key: a.address, label: label, leaving: leaving, addsServer: true})
 	}
 	// A server with the name of one that was removed is listed as leaving until it makes a join itself.
 	for _, t := range f.targets {
@@ -162,9 +166,9 @@ func (f *facts) whyNotMeet(a *answer) error {
 
 func (f *facts) advice() notChecked {
 	if f.maker.isEmpty() {
-		return "join it unasked (give any servers with data first)"
+		return adviseUncheckedJoins("join it unasked (give any servers with data first)")
 	}
-	return "join it unasked"
+	return adviseUncheckedJoins("join it unasked")
 }
 
 // hasData reports whether a server, or one of its needed members, shows Raft peers in any region.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 )
 
 // facts holds the result of one observation, which is all that decide knows.
@@ -19,6 +20,9 @@ type facts struct {
 	targets []*server      // targets has the servers at the addresses that Join was given.
 	answers []*answer      // answers has those that are known to come from the pools which are to be joined.
 	members []nomad.Member // members has the distinct entries in their lists.
+
+	// serverAddresses counts the Client's addresses that may be those of servers.
+	serverAddresses int
 
 	maker       *answer // maker is the Client's server that makes the joins.
 	isWarmingUp bool    // isWarmingUp is set if the maker refuses a token that its leader accepts.
@@ -34,6 +38,7 @@ type past struct {
 	tried map[string]bool // tried has the steps that were taken since the last pause.
 
 	hasJoinedEmpties bool // hasJoinedEmpties is set once two empty servers were joined, as in a bootstrap.
+	hasAddedServer   bool // hasAddedServer is set once a server was joined that was no member.
 }
 
 // A joinResult sums up the joins that were tried for one server.
@@ -59,6 +64,9 @@ type answer struct {
 
 	regionPeers map[string][]string // regionPeers has the Raft peers of the regions that matter.
 	regionErr   error               // regionErr says why some of those are missing.
+
+	// isConfirmed has the regions whose peers come from their leader, and "" if peers does.
+	isConfirmed map[string]bool
 
 	// needed has the members that this server lists in a region of which it shows no peers. Only they can
 	// tell whether that region has data.
@@ -144,6 +152,37 @@ func (a *answer) ownRegions() []string {
 	return a.regions
 }
 
+// ownRegion returns the server's region, or an empty string if it is nameless and knows several.
+func (a *answer) ownRegion() string {
+	if own := a.ownRegions(); len(own) == 1 {
+		return own[0]
+	}
+	return ""
+}
+
+// confirm replaces the peers of a region by those that its leader has listed. An empty region stands
+// for the server's own.
+func (a *answer) confirm(region string, peers []string) {
+	if region == "" {
+		a.peers = peers
+		a.isConfirmed[""] = true
+		region = a.ownRegion()
+	}
+	if region != "" {
+		a.regionPeers[region] = peers
+		a.isConfirmed[region] = true
+	}
+}
+
+// mayBeServer reports whether one of the Client's addresses may be that of a server. An agent that
+// responds at an IP address which no Raft peer has is taken for a client agent.
+func (a *answer) mayBeServer() bool {
+	if a.err != nil {
+		return !reach.IsFromClientAgent(a.err)
+	}
+	return a.hasPeer(func(peer netip.AddrPort) bool { return slices.Contains(a.ips, peer.Addr()) })
+}
+
 // allPeers returns the Raft peers of all regions that the answer has.
 func (a *answer) allPeers() []string {
 	return slices.Concat(append(slices.Collect(maps.Values(a.regionPeers)), a.peers)...)
@@ -171,6 +210,11 @@ func (a *answer) self() (nomad.Member, bool) { return responder(cmp.Or(a, new(an
 
 // list returns the members, of which a nameless server has none.
 func (a *answer) list() []nomad.Member { return cmp.Or(a.members, new(nomad.Members)).Members }
+
+// regionMembers returns the members of the server's own region.
+func (a *answer) regionMembers() []nomad.Member {
+	return slices.DeleteFunc(slices.Clone(a.list()), func(m nomad.Member) bool { return m.Region() != a.ownRegion() })
+}
 
 func (a *answer) lists(match func(nomad.Member) bool) bool {
 	return slices.ContainsFunc(a.list(), match)

@@ -27,13 +27,9 @@ func (o *observer) observe(ctx context.Context, addresses []string, p past) (*fa
 			known.done = nil
 		}
 	}
-	f := &facts{past: p, acceptsUnchecked: o.settings.AcceptsUnchecked}
-	agents := o.client.Addresses()
-	listed := make([][]*answer, len(agents))
-	wait.Concurrently(len(agents), survey.DefaultConcurrency, func(i int) { listed[i] = o.askListed(ctx, agents[i]) })
-	f.listed = slices.Concat(listed...)
-	if !slices.ContainsFunc(f.listed, hasAnswered) {
-		return nil, listed[0][len(listed[0])-1].err
+	f := &facts{past: p, acceptsUnchecked: o.settings.AcceptsUncheckedJoins}
+	if err := o.askClientsAgents(ctx, f); err != nil {
+		return nil, err
 	}
 	s := &search{observer: o, facts: f, users: map[string][]netip.AddrPort{}}
 	if err := s.findMaker(ctx); err != nil {
@@ -54,8 +50,37 @@ func (o *observer) observe(ctx context.Context, addresses []string, p past) (*fa
 	known := len(f.answers)
 	s.findFellows(ctx, regions)
 	o.askRegions(ctx, f.answers[known:], regions)
+	if f.findSecondCluster() != nil {
+		o.askLeaders(ctx, f.answers)
+	}
 	f.members = f.distinctMembers()
 	return f, nil
+}
+
+// askClientsAgents sets the facts about the Client's addresses. It fails if none of them has answered.
+func (o *observer) askClientsAgents(ctx context.Context, f *facts) error {
+	addresses, vacant := reach.Addresses(ctx, o.client)
+	counted := len(addresses)
+	if vacant != "" {
+		addresses = append(addresses, vacant) // Its server may have been rebuilt, and must then be joined.
+	}
+	listed := make([][]*answer, len(addresses))
+	wait.Concurrently(len(addresses), survey.DefaultConcurrency, func(i int) { listed[i] = o.askListed(ctx, addresses[i]) })
+	f.listed = slices.Concat(listed...)
+	for _, records := range listed[:counted] {
+		if slices.ContainsFunc(records, (*answer).mayBeServer) {
+			f.serverAddresses++
+		}
+	}
+	if slices.ContainsFunc(f.listed, hasAnswered) {
+		return nil
+	}
+	err := listed[0][len(listed[0])-1].err
+	hasResponded := func(a *answer) bool { return !reach.IsSilence(a.err) }
+	if reach.MayAdviseDiscovery(o.client) && ctx.Err() == nil && !slices.ContainsFunc(f.listed, hasResponded) {
+		return reach.LostError{Err: err}
+	}
+	return err
 }
 
 func hasAnswered(a *answer) bool { return a.err == nil }
@@ -128,7 +153,7 @@ func (s *search) findMaker(ctx context.Context) error {
 		why = cmp.Or(why, fmt.Errorf("%s: %w, and %w", a.address, a.notOneServer, cmp.Or(firstError(a.behind), errors.New("no server there tells its name"))))
 	}
 	if len(candidates) == 0 {
-		return problems{fmt.Errorf("cannot tell which server would make the join: %w; %w", why, notChecked("join at any server"))}
+		return problems{fmt.Errorf("cannot tell which server would make the join: %w; %w", why, adviseUncheckedJoins("join at any server"))}
 	}
 	i := slices.IndexFunc(candidates, func(a *answer) bool { return !a.isEmpty() && a.members != nil })
 	if i < 0 {
@@ -145,7 +170,7 @@ func (f *facts) regionsThatMatter() []string {
 	var regions []string
 	for _, a := range f.answers {
 		switch {
-		case overlap(a.peers, f.maker.peers):
+		case f.isInMakersPool(a):
 			regions = append(regions, a.ownRegions()...)
 		case a.isEmpty():
 			regions = append(regions, a.regions...)
@@ -154,6 +179,13 @@ func (f *facts) regionsThatMatter() []string {
 		}
 	}
 	return slices.Compact(slices.Sorted(slices.Values(regions)))
+}
+
+// isInMakersPool reports whether a server can bring no other region with it than the maker has. Common
+// peers alone do not show that, because Raft feeds whatever runs at a peer's address.
+func (f *facts) isInMakersPool(a *answer) bool {
+	self, _ := a.self()
+	return overlap(a.peers, f.maker.peers) && (len(a.regions) == 1 || f.maker.members == nil || f.maker.listsAsAlive(self))
 }
 
 // askRegions asks each server for the Raft peers of those regions that it knows and has not listed yet.
@@ -174,6 +206,42 @@ func (o *observer) askRegions(ctx context.Context, answers []*answer, regions []
 	})
 }
 
+// askLeaders replaces each list of peers that is not empty by that of the server's leader. A new follower
+// shows the peers of the past while it reads the log, but it passes this request on. A server outside
+// its leader's gossip pool cannot do that, so its own list stays.
+func (o *observer) askLeaders(ctx context.Context, answers []*answer) {
+	type question struct {
+		of     *answer
+		region string // region is empty for the server's own.
+		peers  []string
+	}
+	var questions []question
+	for _, a := range answers {
+		if !a.isEmpty() {
+			questions = append(questions, question{of: a})
+		}
+		for region, peers := range a.regionPeers {
+			if len(peers) > 0 && region != a.ownRegion() {
+				questions = append(questions, question{of: a, region: region})
+			}
+		}
+	}
+	wait.Concurrently(len(questions), survey.DefaultConcurrency, func(i int) {
+		q := &questions[i]
+		ctx, cancel := context.WithTimeout(ctx, o.settings.Timeout)
+		defer cancel()
+		// A server holds the request for 5 s if it cannot pass it on, so one attempt is enough.
+		if client, err := q.of.client.With(nomad.WithRetries(0), nomad.WithRegion(q.region)); err == nil {
+			q.peers, _ = client.Status.Peers(ctx)
+		}
+	})
+	for _, q := range questions {
+		if len(q.peers) > 0 {
+			q.of.confirm(q.region, q.peers)
+		}
+	}
+}
+
 // findFellows asks the members that the maker and the targets list in some regions. A server does not
 // list those that died before it started, and an empty one can be a bridge to a region without a quorum.
 func (s *search) findFellows(ctx context.Context, regions []string) {
@@ -181,7 +249,9 @@ func (s *search) findFellows(ctx context.Context, regions []string) {
 	for _, lister := range s.principals() {
 		for _, m := range lister.list() {
 			isNeeded := len(lister.regionPeers[m.Region()]) == 0
-			isWanted := m.Status == nomad.StatusAlive || m.Status == nomad.StatusFailed && isNeeded
+			// An empty server also counts the members of its region that have left when it bootstraps.
+			mayHaveData := m.Status == nomad.StatusFailed || m.Region() == lister.ownRegion()
+			isWanted := m.Status == nomad.StatusAlive || isNeeded && mayHaveData
 			if !isWanted || !slices.Contains(regions, m.Region()) {
 				continue
 			}
@@ -194,6 +264,12 @@ func (s *search) findFellows(ctx context.Context, regions []string) {
 		}
 	}
 	s.find(ctx, wanted)
+	for _, fellow := range wanted {
+		if fellow.err != nil && hasLeft(fellow.forms[0]) {
+			fellow.err = fmt.Errorf("%w; it has left, so if it has no data to keep, end this wait with nomad server force-leave -prune %s",
+				fellow.err, show.Operand(fellow.name))
+		}
+	}
 }
 
 // principals returns the answers of the maker and of the targets.

@@ -117,10 +117,11 @@ func (s *search) try(ctx context.Context, t *server, addresses []string) (namele
 }
 
 // askGuess asks a server at an address that it may have. That gets the credentials only if the caller has
-// chosen it for a member, or once it has shown the cluster's peers.
+// chosen it for a member that the Client's agents list, or once it has shown the cluster's peers.
 func (s *search) askGuess(ctx context.Context, t *server, address string, known *memory) *answer {
 	opts := askOptions{region: t.forms[0].Region(), patience: s.settings.Timeout}
-	opts.isAnonymous = t.given != "" || s.settings.IsFromGossip(address, t.forms[0])
+	isOurs := t.given == "" && s.isListedByClient(func(m nomad.Member) bool { return isSame(m, t.forms[0]) })
+	opts.isAnonymous = !isOurs || s.settings.IsFromGossip(address, t.forms[0])
 	if t.isOptional {
 		opts.patience = s.settings.GracePeriod()
 	}
@@ -141,11 +142,15 @@ func (s *search) showsClusterPeers(a *answer) bool {
 	}) {
 		return false
 	}
-	isPeer := func(m nomad.Member) bool {
+	return s.isListedByClient(func(m nomad.Member) bool {
 		return m.Status == nomad.StatusAlive && slices.Contains(a.peers, reach.RaftAddress(m))
-	}
+	})
+}
+
+// isListedByClient reports whether one of the Client's agents lists a member that satisfies match.
+func (s *search) isListedByClient(match func(nomad.Member) bool) bool {
 	return slices.ContainsFunc(s.listed, func(listed *answer) bool {
-		return slices.ContainsFunc(listed.seen, func(seen *answer) bool { return seen.lists(isPeer) })
+		return slices.ContainsFunc(listed.seen, func(seen *answer) bool { return seen.lists(match) })
 	})
 }
 

@@ -82,7 +82,7 @@ func TestJoinAddresses(t *testing.T) {
 				var reasons []string
 				onWait := survey.WithOnWait(func(reason error) { reasons = append(reasons, reason.Error()) })
 				nowhere := survey.WithAddress(func(nomad.Member) string { return "" })
-				err = Join(ctx, agent.Client(), []string{address}, onWait, nowhere, survey.WithUncheckedServers())
+				err = Join(ctx, agent.Client(), []string{address}, onWait, nowhere, WithUncheckedJoins())
 				if test.problem == "" {
 					assert.NoError(t, err)
 					return

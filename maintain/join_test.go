@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -72,7 +73,7 @@ func TestJoinRefusesSecondCluster(t *testing.T) {
 			alone: {old.SerfAddr()},
 			fresh: {old.SerfAddr(), alone.SerfAddr()}, // An empty server would be a bridge between the two.
 		} {
-			for _, opt := range []survey.Option{urls(cluster), survey.WithUncheckedServers()} {
+			for _, opt := range []survey.Option{urls(cluster), maintain.WithUncheckedJoins()} {
 				err := maintain.Join(within(t, time.Minute), from.Client(), targets, urls(cluster), opt)
 				require.ErrorIs(t, err, nomad.ErrConflict, from.Name())
 				assert.ErrorContains(t, err, "are separate clusters of the region global")
@@ -98,20 +99,49 @@ func TestJoinSendsNoCredentialsToTargetWithoutClustersPeers(t *testing.T) {
 	})
 }
 
+// A mistaken target lists its own fellows, and the function of WithAddress makes host names from them.
+func TestJoinSendsNoCredentialsToFellowsOfAnotherCluster(t *testing.T) {
+	inLab(t, "with ACLs", func(l lab) {
+		others := nomadtest.New(l.t, nomadtest.Servers(3)).Agents()
+		var asked *nomadtest.Injection
+		for _, other := range others {
+			asked = other.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+				assert.Empty(l.t, r.Header.Get("X-Nomad-Token"), other.Name())
+				next(w, r)
+			})
+		}
+		byName := survey.WithAddress(func(m nomad.Member) string {
+			all := append(l.Agents(), others...)
+			i := slices.IndexFunc(all, func(a *nomadtest.Agent) bool { return a.SerfAddr() == m.SerfAddr().String() })
+			return strings.Replace(all[i].URL(), "127.0.0.1", "localhost", 1)
+		})
+		client := l.old.Client(nomad.WithTransport(func(next http.RoundTripper) http.RoundTripper {
+			return roundTripper(func(r *http.Request) (*http.Response, error) {
+				r = r.Clone(r.Context())
+				r.URL.Host = "127.0.0.1:" + r.URL.Port()
+				return next.RoundTrip(r)
+			})
+		}))
+		l.requireRefused(l.join(client, byName, others[0]), nomad.ErrConflict, separate)
+		assert.NotZero(l.t, asked.Hits())
+	}, nomadtest.ACLs())
+}
+
 func TestJoinServerThatCannotBeAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		hidden := cluster.AddServer("hidden", nomadtest.Unjoined(), nomadtest.Expect(3))
 		hidden.Inject(nomadtest.Stall())
 		client, addresses := cluster.Client("server-1"), []string{hidden.SerfAddr()}
-		for _, opts := range [][]survey.Option{nil, {urls(cluster)}} {
+		// One list of options serves all functions, so the opt-out of the others must not apply.
+		for _, opts := range [][]survey.Option{nil, {urls(cluster)}, {survey.WithUncheckedServers()}} {
 			err := maintain.Join(within(t, time.Minute), client, addresses, opts...)
 			require.ErrorIs(t, err, survey.ErrNotChecked)
 			assert.ErrorIs(t, err, context.DeadlineExceeded)
-			assert.ErrorContains(t, err, "survey.WithUncheckedServers")
+			assert.ErrorContains(t, err, "maintain.WithUncheckedJoins")
 		}
 		require.Empty(t, receivers(cluster, "/v1/agent/join"))
-		assert.NoError(t, maintain.Join(within(t, time.Minute), client, addresses, survey.WithUncheckedServers()))
+		assert.NoError(t, maintain.Join(within(t, time.Minute), client, addresses, maintain.WithUncheckedJoins()))
 	})
 }
 
@@ -317,7 +347,7 @@ func TestJoinFindsListedTarget(t *testing.T) {
 func TestJoinReportsStatusOfMember(t *testing.T) {
 	inLab(t, "it stays leaving", func(l lab) {
 		editMembers(l.old, func(members *nomad.Members) { members.Members[1].Status = nomad.StatusLeaving })
-		err := l.join(l.old.Client(), survey.WithUncheckedServers(), l.Agent("server-2"))
+		err := l.join(l.old.Client(), maintain.WithUncheckedJoins(), l.Agent("server-2"))
 		assert.ErrorContains(l.t, err, "this is the address of server-2.global, whose status is leaving")
 	})
 }

@@ -14,12 +14,12 @@ import (
 )
 
 // glance asks each server at its own address, but does not wait for the leaders' reports.
-func glance(ctx context.Context, agents []*nomad.Client, opts []survey.Option) (*survey.Cluster, error) {
-	agents, err := reach.SplitByAddress(agents...)
+func glance(ctx context.Context, clients []*nomad.Client, opts []survey.Option) (*survey.Cluster, error) {
+	agents, err := reach.Agents(ctx, clients...)
 	if err != nil {
 		return nil, err
 	}
-	more := []survey.Option{survey.WithPatience(0), surveyopts.WithoutWaitOptions()}
+	more := []survey.Option{survey.WithPatience(0), surveyopts.ForGlance(reach.MayAdviseDiscovery(clients...))}
 	return survey.Look(ctx, agents, slices.Concat(opts, more)...)
 }
 

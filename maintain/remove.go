@@ -32,23 +32,27 @@ const (
 //
 // name is the server's full name, such as server-2.global, or its short name if that is unique among
 // the regions, which [survey.WithRegions] can limit. The error is [nomad.ErrNotFound] only if no server
-// lists the name, so that nothing is left to do. If a server could not be asked for its list, it is a
-// [survey.ErrNotChecked] instead.
+// lists the name, so that nothing is left to do.
 //
 // Remove changes nothing and fails with [nomad.ErrConflict] if the server responds at its HTTP address,
-// as one does that is only cut off from the others. It does the same if a running server has taken
-// over its ID or its address, because Nomad would remove that one from Raft too. The guide's section
-// "Remove a dead server" says what to do then. Remove cannot tell a dead server from one that hangs or
-// that this machine cannot reach either. If the server has just died, Remove waits for up to two
-// minutes until gossip has noticed that, and for up to 20 s for one that has left and is shutting down.
+// as one does that is only cut off from the others. It cannot tell a dead server from one that hangs or
+// that this machine cannot reach either. It also refuses if a running server has taken over the ID or
+// the address, because Nomad would remove that one from Raft too. The section "If the replacement is
+// already running" of docs/servers.md says what to do then.
 //
-// The region needs a leader ([nomad.ErrNoLeader]). Remove prunes the name there, waits until Raft has
-// dropped the server, and then repeats the prune at each follower that has ignored it. If a follower
-// cannot be checked, the error says so, and running Remove again finishes the work. If that is because
-// the follower cannot be reached at its own address, the error is a [survey.ErrNotChecked]. With
-// [survey.WithUncheckedServers], such servers are skipped.
+// The region needs a leader ([nomad.ErrNoLeader]), and each server must be reached at its own address
+// ([survey.ErrNotChecked]). Remove requires Nomad 1.6.3 or later, and the ACL capabilities node:read and
+// agent:write.
 //
-// It requires Nomad 1.6.3 or later, and the ACL capabilities node:read and agent:write.
+// # Steps
+//
+// If the server has just died, Remove waits for up to two minutes until gossip has noticed that, and for
+// up to 20 s for one that has left and is shutting down. It prunes the name at the leader, waits until
+// Raft has dropped the server, and then repeats the prune at each follower that has ignored it.
+//
+// If a follower cannot be checked, the error says so, and running Remove again finishes the work. If a
+// server could not be asked for its list, a name that no other lists is no ErrNotFound, but an
+// ErrNotChecked. With [survey.WithUncheckedServers], such servers are skipped.
 func Remove(ctx context.Context, client *nomad.Client, name string, opts ...survey.Option) error {
 	settings, err := readSettings("Remove", client, opts)
 	if err != nil {

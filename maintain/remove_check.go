@@ -94,7 +94,7 @@ func (r *removal) whyMayExist(ctx context.Context, cluster *survey.Cluster, name
 		for _, server := range region.Servers {
 			if server.Member.Status == nomad.StatusAlive && !isReached(server) && !r.acceptsUnchecked {
 				return fmt.Errorf("%v; but %s may still list it: %s; %w",
-					notFound, show.Line(server.Member.Name), show.Error(server.NotChecked), notChecked("skip it"))
+					notFound, show.Line(server.Member.Name), show.Error(server.NotChecked), adviseUncheckedServers("skip it"))
 			}
 		}
 	}
@@ -163,7 +163,7 @@ func (r *removal) checkStopped(ctx context.Context, cluster *survey.Cluster, ser
 	case server.Address != "" && !hasOtherResponse(server.NotChecked):
 		return nil
 	}
-	return fmt.Errorf("cannot tell whether %s has stopped: %s; %w", r.name(), show.Error(server.NotChecked), notChecked("rely on gossip instead"))
+	return fmt.Errorf("cannot tell whether %s has stopped: %s; %w", r.name(), show.Error(server.NotChecked), adviseUncheckedServers("rely on gossip instead"))
 }
 
 // hasOtherResponse reports whether a server was not checked although something responds at its address.
@@ -226,10 +226,10 @@ func (r *removal) findPruners(ctx context.Context, cluster *survey.Cluster, regi
 			continue
 		case !isReached(server) && m.IsLeader(leaderAddress):
 			return fmt.Errorf("the leader %s cannot be reached at its own address: %s; %w",
-				show.Line(m.Name), show.Error(server.NotChecked), notChecked("prune at any server instead"))
+				show.Line(m.Name), show.Error(server.NotChecked), adviseUncheckedServers("prune at any server instead"))
 		case !isReached(server):
 			r.unchecked = append(r.unchecked, fmt.Errorf("%s may still list it: %s; %w",
-				show.Line(m.Name), show.Error(server.NotChecked), notChecked("skip it")))
+				show.Line(m.Name), show.Error(server.NotChecked), adviseUncheckedServers("skip it")))
 			continue
 		}
 		direct, err := survey.Direct(r.client, server.Address, nomad.RoleServer, region.Name)

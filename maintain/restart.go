@@ -31,27 +31,40 @@ const maxCheckAge = 5 * time.Second
 // restart must restart one server, for example through ssh, or replace it with [Remove] and [Join], or
 // return [SkipServer]. It is called from the caller's goroutine, only when [survey.WaitUntilSafeToStop]
 // has found it safe to stop a server, and never after the context has ended. It may return before the
-// server has stopped, as "ssh host reboot" does. If it fails, or the server is still running as before
-// after five minutes, the error names the server, and no other one is restarted.
+// server has stopped, as "ssh host reboot" does, but it must not stop the server twice, as
+// "apt upgrade && shutdown -r +1" can. If it fails, or the server is still running as before after five
+// minutes, the error names the server, and no other one is restarted.
+//
+// Restart waits for as long as the context allows. When that ends, the error wraps the context's error
+// and the last reason for waiting. A region of one or two servers is never safe, and nor is one with a
+// dead server, so [Remove] that first.
+//
+// It requires the ACL capabilities node:read, operator:read and agent:read, and fails if the token
+// expires.
+//
+// # How a restart is noticed
 //
 // Restart goes on once the server's scheduler workers have a new start time, or it is no longer a member,
-// and the region is safe again, also after the last server. A server that has left the gossip pool, as
-// with leave_on_terminate, is joined again with the checks of [Join] if it responds at its own address.
-// No client can know that a server will stop a second time, as after "apt upgrade && shutdown -r +1".
-// Whatever renews the workers looks like a restart: [nomad.Agent.UpdateSchedulerConfig], or a reload that
-// changes num_schedulers or enabled_schedulers.
+// and the region is safe again, also after the last server. No client can know that a server will stop a
+// second time. Whatever renews the workers looks like a restart: [nomad.Agent.UpdateSchedulerConfig], or a
+// reload that changes num_schedulers or enabled_schedulers.
+//
+// A server that has left the gossip pool, as with leave_on_terminate, is joined again with the checks of
+// [Join] if it responds at its own address. From Nomad 2.1 on, that requires agent:write.
+//
+// # The number of servers
+//
+// While the region has fewer servers than it began with, Restart waits for a replacement, so it cannot
+// shrink a region. It does not begin with an even number of servers that is below their bootstrap_expect
+// ([nomad.ErrConflict]). If nothing says how many servers there should be, neither that setting nor the
+// Client's list of addresses, each new run after a failed replacement can cost one more.
+//
+// # Limits
 //
 // Each server needs a scheduler worker. With [survey.WithUncheckedServers], one that cannot be reached at
 // its own address must respond at an address of the Client, so a single tunnel or a sticky load balancer
-// will not do. If any server's start time cannot be read, Restart fails before the first restart.
-//
-// It waits for as long as the context allows. When that ends, the error wraps the context's error and
-// the last reason for waiting. A region of one or two servers is never safe, and nor is one with a dead
-// server, so [Remove] that first.
-//
-// It requires the ACL capabilities node:read, operator:read and agent:read, and fails if the token
-// expires. Before Nomad 1.11.1 it cannot use a workload identity. From Nomad 2.1 on, joining a server
-// again requires agent:write.
+// will not do. If any server's start time cannot be read, Restart fails before the first restart. Before
+// Nomad 1.11.1 it cannot use a workload identity.
 func Restart(ctx context.Context, client *nomad.Client, region string, restart func(context.Context, nomad.Member) error, opts ...survey.Option) error {
 	settings, err := readSettings("Restart", client, opts)
 	switch {
@@ -115,12 +128,23 @@ type roll struct {
 	checkedAt time.Time
 }
 
-// begin waits for the first check, and makes sure that the restart of each server could be noticed.
+// begin waits for the first check, and makes sure that the region is complete, and that the restart of
+// each server could be noticed.
 func (r *roll) begin(ctx context.Context) error {
 	if err := r.waitUntilSafe(ctx); err != nil {
 		return err
 	}
-	errs := make([]error, len(r.region.Servers))
+	size, expected := len(r.region.Servers), 0
+	for _, server := range r.region.Servers {
+		expected = max(expected, reach.BootstrapExpect(server.Member))
+	}
+	// An odd number may have been chosen on purpose, and lowering bootstrap_expect takes a roll.
+	if size < expected && size%2 == 0 {
+		return refuse(nomad.ErrConflict, "region %s has %d of the %d servers that bootstrap_expect asks for, as after a replacement "+
+			"that has failed; add the missing server first", show.Line(r.region.Name), size, expected)
+	}
+	r.opts = append(r.opts, surveyopts.WithMinServers(size))
+	errs := make([]error, size)
 	wait.Concurrently(len(errs), survey.DefaultConcurrency, func(i int) { _, errs[i] = r.startTime(ctx, r.region.Servers[i], thorough) })
 	for _, err := range errs {
 		if err != nil {

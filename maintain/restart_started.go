@@ -42,10 +42,12 @@ func (r *roll) startTime(ctx context.Context, server survey.RegionServer, effort
 
 // findSchedulers asks a server for its workers at its own address, or else at those of the Client.
 func (r *roll) findSchedulers(ctx context.Context, server survey.RegionServer, effort effort) ([]nomad.Scheduler, error) {
-	agents, err := reach.SplitByAddress(r.client)
+	agents := make([]*nomad.Client, 1)
+	var err error
 	if server.NotChecked == nil {
-		agents = make([]*nomad.Client, 1)
 		agents[0], err = survey.Direct(r.client, server.Address, nomad.RoleServer, server.Member.Region())
+	} else {
+		agents, err = reach.Agents(ctx, r.client)
 	}
 	if err != nil {
 		return nil, err

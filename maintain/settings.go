@@ -8,6 +8,22 @@ import (
 	"github.com/nomad-go/nomad/survey"
 )
 
+// WithUncheckedJoins lets [Join] add servers that it cannot ask at their HTTP addresses, for example
+// behind a firewall, and lets empty servers meet although another server cannot be asked.
+//
+// That can cost a region all of its data, and cannot be undone. If such a server belongs to another
+// cluster, the join merges the two, and one can overwrite the other. Empty servers can also start a
+// second cluster beside one with data. So check each server yourself, and give Join those with data first.
+//
+// [Remove] and [Restart] ignore this option.
+func WithUncheckedJoins() survey.Option {
+	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
+		s.AcceptsUncheckedJoins = true
+		s.LookOption = "maintain.WithUncheckedJoins"
+		return nil
+	})
+}
+
 // readSettings checks the arguments that all functions of this package have, and returns what the
 // options have set. function is the name to use in errors.
 func readSettings(function string, client *nomad.Client, opts []survey.Option) (surveyopts.Settings, error) {

@@ -19,6 +19,10 @@ type Cluster struct {
 	Problems []error
 
 	snapshot *snapshot
+
+	// givenAddresses counts the given agents that may be servers, and givenServers the members of the
+	// regions in which a given agent responds.
+	givenAddresses, givenServers int
 }
 
 // String returns a line for each region, as Region.String does.

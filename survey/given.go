@@ -59,7 +59,15 @@ func (s *settings) probeGivenAgents(ctx context.Context, agents []*nomad.Client)
 	timer.Wait()
 
 	if !slices.ContainsFunc(given, func(obs observation) bool { return obs.view != nil }) {
-		return nil, firstErrorWithRefusal(given)
+		err := firstErrorWithRefusal(given)
+		// An agent that the end of the context has left little time may merely be slow.
+		mayBeRunning := func(obs observation) bool {
+			return !reach.IsSilence(obs.err) || ctx.Err() != nil && obs.duration < s.Timeout
+		}
+		if s.AdvisesDiscovery && !slices.ContainsFunc(given, mayBeRunning) {
+			err = reach.LostError{Err: err}
+		}
+		return nil, err
 	}
 	pool := snapshot{given: given}.pool()
 	raftAddresses := raftAddressesOf(pool)

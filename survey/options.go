@@ -138,8 +138,8 @@ func WithOnWait(onWait func(reason error)) Option {
 // WithUncheckedServers lets a server that could not be checked at its own address count on its
 // leader's report alone. It is for programs that reach the cluster only through a load balancer. That
 // report does not show a wrong gossip key or a bad certificate, so a rolling restart can then break
-// one server after the other. With this option, maintain.Join also joins servers that it cannot ask,
-// which can merge two clusters or start a second one. Give it the servers with data first.
+// one server after the other. maintain.Join ignores this option, and has maintain.WithUncheckedJoins
+// instead.
 //
 // By default, such a server is a reason against stopping any server, and that reason is an
 // [ErrNotChecked]. Run and Nodes do not accept this option.

@@ -8,30 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/nomad-go/nomad"
 )
-
-// SplitByAddress returns one client for each address of the agents. A client with several addresses
-// would fail over to a healthy agent, and so hide an unhealthy one.
-func SplitByAddress(agents ...*nomad.Client) ([]*nomad.Client, error) {
-	var clients []*nomad.Client
-	for _, agent := range agents {
-		addresses := agent.Addresses()
-		if len(addresses) == 1 {
-			clients = append(clients, agent)
-			continue
-		}
-		for _, address := range addresses {
-			client, err := agent.With(nomad.WithAddress(address))
-			if err != nil {
-				return nil, err
-			}
-			clients = append(clients, client)
-		}
-	}
-	return clients, nil
-}
 
 // ServerNameOffered returns Nomad's name for a server, such as server.eu.nomad, if err rejects a
 // certificate that has such a name because another name was expected. Otherwise it returns "".

@@ -30,6 +30,16 @@ type Settings struct {
 	// AcceptsUnchecked is set by WithUncheckedServers.
 	AcceptsUnchecked bool
 
+	// AcceptsUncheckedJoins is set by maintain.WithUncheckedJoins.
+	AcceptsUncheckedJoins bool
+
+	// AdvisesDiscovery makes the error of a look name nomad.WithDiscovery if no given agent responds.
+	AdvisesDiscovery bool
+
+	// MinServers is how many servers each region must have before one of them may stop. maintain.Restart
+	// sets it to the number that it began with.
+	MinServers int
+
 	// AvoidsProxies is set while waiting until a server may be stopped, and in package maintain. Each
 	// server is then asked first at the address that is least likely to be a load balancer.
 	AvoidsProxies bool
@@ -85,11 +95,20 @@ func WithJoinProgress(interval time.Duration, onNote func(text string)) Option {
 	})
 }
 
-// WithoutWaitOptions returns an option that makes Look ignore the earlier options that are only for
-// waits, instead of rejecting them.
-func WithoutWaitOptions() Option {
+// ForGlance returns an option for a Look of package maintain. Look then ignores the earlier options
+// that are only for waits, instead of rejecting them.
+func ForGlance(advisesDiscovery bool) Option {
 	return NewOption(func(s *Settings) error {
 		s.WaitOption = ""
+		s.AdvisesDiscovery = advisesDiscovery
+		return nil
+	})
+}
+
+// WithMinServers returns an option that sets MinServers.
+func WithMinServers(n int) Option {
+	return NewOption(func(s *Settings) error {
+		s.MinServers = n
 		return nil
 	})
 }

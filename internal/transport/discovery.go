@@ -13,6 +13,9 @@ import (
 // voters.
 const maxDiscovered = 32
 
+// HasDiscovery reports whether the Client follows the servers of its region.
+func (t *Transport) HasDiscovery() bool { return t.config.Discovery != nil }
+
 // agentsOf returns an agent for each of the given Raft addresses. New agents use the scheme of the
 // first known agent and, unless d.Port is set, its port. If a server is already among the known
 // agents, that agent is reused so that it keeps its state.

@@ -431,3 +431,42 @@ func TestJoinWithOtherRegion(t *testing.T) {
 		assert.Zero(t, got.code, got.out)
 	})
 }
+
+// TestSilentAddressIsNamed lists a server that has been removed, first without and then with a replacement.
+func TestSilentAddressIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3))
+		agent := cluster.Agent("server-1")
+		gone := "http://127.0.0.2:" + portOf(agent)
+		addresses := gone + "," + agent.URL() + "," + cluster.URL("server-2") + "," + cluster.URL("server-3")
+
+		const refusal = `: connection refused; there are fewer servers \(3\) than addresses \(4\); .* leave out an address that is gone for good$`
+		got := run(t, agent, "join", "-address", addresses, "-timeout", "5s", agent.SerfAddr())
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `^the join is incomplete\n  `+gone+refusal)
+		got = run(t, agent, "status", "-address", addresses, "-wait", "0")
+		assert.Equal(t, 1, got.code)
+		matches(t, got.log, `^nomadops: not yet: `+gone+refusal)
+
+		fresh := cluster.AddServer("fresh", nomadtest.Unjoined(), nomadtest.Expect(3))
+		got = run(t, agent, "join", "-address", addresses, "-port", portOf(fresh), fresh.SerfAddr())
+		assert.Zero(t, got.code, got.out)
+		matches(t, got.log, `^nomadops: passed over `+gone+`, where nothing responds: connection refused$`)
+		got = run(t, agent, "status", "-address", addresses, "-port", portOf(fresh), "-wait", "0", "-min-healthy-time", "0")
+		assert.Zero(t, got.code, got.log)
+		matches(t, got.log, `^nomadops: passed over `+gone+`: connection refused; no server is missing$`)
+	})
+}
+
+// TestNoAdviceToUseDiscovery checks that the command leaves out advice for which it has no flag.
+func TestNoAdviceToUseDiscovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		agent := nomadtest.New(t, nomadtest.Servers(1)).Agent("server-1")
+		agent.Stop()
+		for _, args := range [][]string{{"join", agent.SerfAddr()}, {"remove", "server-1"}, {"status", "-wait", "0"}} {
+			got := run(t, agent, args...)
+			assert.Equal(t, 2, got.code)
+			matches(t, got.log, agent.URL()+`: connection refused$`)
+		}
+	})
+}

@@ -61,6 +61,7 @@ func noServer(nomad.Member) bool    { return false }
 func checkingAll(allChecked bool) survey.Option {
 	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		s.AcceptsUnchecked = !allChecked
+		s.AcceptsUncheckedJoins = !allChecked
 		return nil
 	})
 }

@@ -27,6 +27,9 @@ func errorText(err error) string { return strings.TrimPrefix(show.Error(err), "n
 // rewriteError returns the text of an error, in which the text of each failed request is replaced by
 // advice for an operator. The words that wrapping errors have added are kept.
 func rewriteError(err error, withAddress bool) string {
+	if lost, ok := err.(reach.LostError); ok {
+		err = lost.Err // Its advice names an option for which the command has no flag.
+	}
 	if address := requestAddress(err); address != "" {
 		if withAddress {
 			return address + ": " + adviceFor(err) + portAdvice(err)

@@ -10,11 +10,11 @@ import (
 	"maps"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -155,8 +155,7 @@ func (m *metrics) addRegion(region *survey.Region, report *survey.Report) {
 	for _, server := range region.Servers {
 		if server.Member.Status != nomad.StatusLeft {
 			hasServers = true
-			n, _ := strconv.Atoi(server.Member.Tags["expect"])
-			expected = max(expected, n)
+			expected = max(expected, reach.BootstrapExpect(server.Member))
 		}
 	}
 	if !hasServers {

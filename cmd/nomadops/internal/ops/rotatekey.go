@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -254,8 +253,7 @@ func (r *rotation) checkOverlooked() error {
 			if !server.Guessed && server.Responds == survey.No {
 				return fmt.Errorf("%w: %s may miss the change, because it %s", errNotReady, server.Member.Name, whyUnreachable(server))
 			}
-			n, _ := strconv.Atoi(server.Member.Tags["expect"])
-			expected = max(expected, n)
+			expected = max(expected, reach.BootstrapExpect(server.Member))
 		}
 		if len(region.Servers) < expected && !r.allowFewer {
 			return fmt.Errorf("%w: the region %s lists %d of the %d servers that bootstrap_expect asks for, so the others would miss "+

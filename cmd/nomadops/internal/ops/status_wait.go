@@ -56,6 +56,9 @@ func waitUntilSafeToStop(ctx context.Context, opts statusOptions, conn *connecti
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil:
+		for _, problem := range cluster.Problems {
+			out.note("passed over %s; no server is missing", explainBriefly(problem))
+		}
 		printRegions(out, cluster.Regions, nil, opts)
 		return nil
 	case waitCtx.Err() == nil:
