@@ -3,8 +3,11 @@ package maintain_test
 import (
 	"context"
 	"encoding/json"
+	"hash/fnv"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -26,6 +29,19 @@ func urls(cluster *nomadtest.Cluster) survey.Option {
 
 // sparse makes Join pause longer, which saves a test that waits for a deadline most of its requests.
 var sparse survey.Option = surveyopts.WithJoinProgress(4*time.Second, func(string) {})
+
+// sample skips all but one in n of the subtests that call it, and twice as many with -short, unless
+// NOMAD_TEST_ALL is set. The test's name decides, so each run takes the same ones.
+func sample(t *testing.T, n uint32) {
+	if testing.Short() {
+		n *= 2
+	}
+	hash := fnv.New32a()
+	io.WriteString(hash, t.Name())
+	if os.Getenv("NOMAD_TEST_ALL") == "" && hash.Sum32()>>8%n != 0 {
+		t.Skip("it is not in the sample; set NOMAD_TEST_ALL")
+	}
+}
 
 // within returns a context that ends after d.
 func within(t *testing.T, d time.Duration) context.Context {
@@ -106,29 +122,63 @@ func balance(front *nomadtest.Agent, backends ...*nomadtest.Agent) *nomad.Client
 	return front.Client()
 }
 
-// editMembers changes the list of members that an agent reports.
-func editMembers(agent *nomadtest.Agent, edit func(*nomad.Members)) *nomadtest.Injection {
+// edit changes an agent's successful responses at an endpoint.
+func edit[T any](agent *nomadtest.Agent, endpoint string, change func(*T)) *nomadtest.Injection {
 	return agent.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		if isFromPeersOf(r) {
+			next(w, r)
+			return
+		}
 		r.Header.Del("Accept-Encoding")
 		recorder := httptest.NewRecorder()
 		next(recorder, r)
-		var members nomad.Members
-		if json.Unmarshal(recorder.Body.Bytes(), &members) != nil {
+		var value T
+		if json.Unmarshal(recorder.Body.Bytes(), &value) != nil {
 			http.Error(w, recorder.Body.String(), recorder.Code)
 			return
 		}
-		edit(&members)
-		json.NewEncoder(w).Encode(members)
-	}, nomadtest.On("members"))
+		change(&value)
+		reply(w, r, value)
+	}, nomadtest.On(endpoint))
+}
+
+// editMembers changes the list of members that an agent reports.
+func editMembers(agent *nomadtest.Agent, change func(*nomad.Members)) *nomadtest.Injection {
+	return edit(agent, "members", change)
+}
+
+func reply(w http.ResponseWriter, r *http.Request, value any) {
+	text, _ := json.Marshal(value)
+	nomadtest.Status(http.StatusOK, string(text))(w, r, nil)
+}
+
+// serve returns an agent's response without a connection, or nil if the agent has just stopped.
+func serve(agent *nomadtest.Agent, r *http.Request) *httptest.ResponseRecorder {
+	defer func() {
+		if p := recover(); p != nil && p != http.ErrAbortHandler {
+			panic(p)
+		}
+	}()
+	recorder := httptest.NewRecorder()
+	agent.ServeHTTP(recorder, r)
+	return recorder
 }
 
 // peersOf returns an agent's own Raft peers. It makes no connection, so that faults can call it.
 func peersOf(agent *nomadtest.Agent) (peers []string) {
-	recorder := httptest.NewRecorder()
-	agent.ServeHTTP(recorder, httptest.NewRequest(http.MethodGet, "/v1/status/peers?stale", nil))
-	json.Unmarshal(recorder.Body.Bytes(), &peers)
+	if recorder := serve(agent, httptest.NewRequest(http.MethodGet, peersPath+"?stale&own", nil)); recorder != nil {
+		json.Unmarshal(recorder.Body.Bytes(), &peers)
+	}
 	return peers
 }
+
+// isFromPeersOf reports whether a request is the test's own, which the faults that play a view let pass.
+func isFromPeersOf(r *http.Request) bool { return r.URL.Query().Has("own") }
+
+const (
+	peersPath  = "/v1/status/peers"
+	leaderPath = "/v1/status/leader"
+)
 
 var refusal = nomadtest.Status(http.StatusForbidden, "Permission denied")
 

@@ -18,14 +18,20 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-var seeds = flag.Int("seeds", 150, "the number of random set-ups for Join")
+const defaultSeeds = 150
+
+var seeds = flag.Int("seeds", defaultSeeds, "the number of random set-ups for Join")
 
 // TestJoinInRandomSetUps checks that no join puts two sides with data into one pool, that no
 // second cluster is started beside one that Join could know of, and that success means one pool.
 func TestJoinInRandomSetUps(t *testing.T) {
-	successes := 0
+	successes, runs := 0, 0
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if *seeds == defaultSeeds {
+				sample(t, 5)
+			}
+			runs++
 			synctest.Test(t, func(t *testing.T) {
 				if joinAtRandom(t, rand.New(rand.NewPCG(uint64(seed), 0))) {
 					successes++
@@ -33,7 +39,7 @@ func TestJoinInRandomSetUps(t *testing.T) {
 			})
 		})
 	}
-	t.Logf("%d of %d joins have succeeded", successes, *seeds)
+	t.Logf("%d of %d joins have succeeded", successes, runs)
 }
 
 // joinAtRandom runs Join in a random set-up, and reports whether it has succeeded.

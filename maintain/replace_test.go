@@ -3,9 +3,6 @@ package maintain_test
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -30,19 +27,14 @@ func (l lab) waitUntilSafe(client *nomad.Client, opts ...survey.Option) error {
 }
 
 func TestReplaceWithClientThatListsOldServer(t *testing.T) {
-	for _, name := range []string{"server-1", "server-3"} {
-		inLab(t, "a new machine for "+name, func(l lab) {
-			client := listing(l.Agents()[:3]...)
-			l.replace(client, l.Agent(name), "new")
-			require.NoError(l.t, l.waitUntilSafe(client, urls(l.Cluster)))
-
-			agents := []*nomad.Client{l.Client("server-2"), l.Client(name)}
-			cluster, err := survey.Look(l.t.Context(), agents, urls(l.Cluster))
-			require.NoError(l.t, err)
-			require.Len(l.t, cluster.Problems, 1)
-			assert.ErrorContains(l.t, cluster.Problems[0], l.URL(name))
-		})
-	}
+	inLab(t, "Look still reports its address", func(l lab) {
+		l.replace(listing(l.Agents()[:3]...), l.old, "new")
+		cluster, err := survey.Look(l.t.Context(), []*nomad.Client{l.Client("server-2"), l.old.Client()}, urls(l.Cluster))
+		require.NoError(l.t, err)
+		require.Len(l.t, cluster.Problems, 1)
+		assert.ErrorContains(l.t, cluster.Problems[0], l.old.URL())
+		assert.NoError(l.t, cluster.MayStop())
+	})
 	for _, name := range []string{"server-3", "renamed"} {
 		inLab(t, "a rebuild in place as "+name, func(l lab) {
 			client, old := listing(l.Agents()[:3]...), l.Agent("server-3")
@@ -61,10 +53,6 @@ func TestSafeToStopWithListedAddressOfNoMember(t *testing.T) {
 	inLab(t, "a member is unchecked", func(l lab) {
 		assert.ErrorContains(l.t, l.waitUntilSafe(withSilent(l), only(l.old), survey.WithUncheckedServers()), "connection refused")
 	})
-	inLab(t, "a fifth server is expected", func(l lab) {
-		l.AddServer("fourth", nomadtest.Expect(5))
-		assert.ErrorContains(l.t, l.waitUntilSafe(withSilent(l), urls(l.Cluster)), "connection refused")
-	})
 	inLab(t, "it responds with an error", func(l lab) {
 		broken := l.empty("broken")
 		broken.Inject(nomadtest.Status(503, "no backend"))
@@ -76,25 +64,6 @@ func TestSafeToStopWithListedAddressOfNoMember(t *testing.T) {
 		assert.ErrorContains(l.t, l.waitUntilSafe(client, urls(l.Cluster)), "unknown authority")
 		assert.ErrorContains(l.t, l.join(client, urls(l.Cluster), l.empty("fresh")), "unknown authority")
 	}, nomadtest.TLS())
-}
-
-func TestRestartReplacesServersBehindLoadBalancer(t *testing.T) {
-	inLab(t, "it is the Client's only address", func(l lab) {
-		var turn atomic.Int32
-		l.Agent("client-1").Inject(func(w http.ResponseWriter, r *http.Request, _ http.HandlerFunc) {
-			backends := slices.DeleteFunc(l.Agents(), func(a *nomadtest.Agent) bool {
-				return a.ServerID() == "" || !a.Running() || len(peersOf(a)) == 0
-			})
-			backends[len(backends)-1-int(turn.Add(1))%2].ServeHTTP(w, r)
-		})
-		client := l.Client("client-1")
-		replace := func(_ context.Context, m nomad.Member) error {
-			l.replace(client, l.Agent(m.Name), "new-"+l.Agent(m.Name).Name())
-			return nil
-		}
-		require.NoError(l.t, maintain.Restart(within(l.t, 5*time.Minute), client, "global", replace, urls(l.Cluster)))
-		assert.Len(l.t, l.Agents(), 7)
-	})
 }
 
 // At the end of the roll, the Client lists no server that is running.

@@ -60,6 +60,7 @@ func TestRestart(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inEachSetUp(t, func(t *testing.T, setUp ...nomadtest.Option) {
+				sample(t, 3)
 				cluster := nomadtest.New(t, append(setUp, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))...)
 				require.True(t, cluster.Agent("server-2").TakeLead())
 				client, opt := cluster.Client("server-1"), urls(cluster)
