@@ -93,18 +93,22 @@ func readmePrograms(t *testing.T) (list, deploy snippet) {
 	return found[0], found[1]
 }
 
-// guidePrograms returns the guide's complete programs, in the order in which it shows them.
-func guidePrograms(t *testing.T) []snippet {
-	found := programs(inMarkdown(t, "guide.md"))
-	require.Len(t, found, 2, "every complete program of the guide needs a test")
+// serverPrograms returns the complete programs of servers.md, in the order in which it shows them.
+func serverPrograms(t *testing.T) []snippet {
+	require.Empty(t, programs(inMarkdown(t, "guide.md")), "every complete program of the guide needs a test")
+	found := programs(inMarkdown(t, "servers.md"))
+	require.Len(t, found, 3, "every complete program of servers.md needs a test")
 	return found
 }
 
-// removeProgram returns the guide's program that removes a dead server.
-func removeProgram(t *testing.T) snippet { return guidePrograms(t)[0] }
+// removeProgram returns the manual's program that removes a dead server.
+func removeProgram(t *testing.T) snippet { return serverPrograms(t)[0] }
 
-// restartProgram returns the guide's program for a rolling restart.
-func restartProgram(t *testing.T) snippet { return guidePrograms(t)[1] }
+// restartProgram returns the manual's program for a rolling restart.
+func restartProgram(t *testing.T) snippet { return serverPrograms(t)[1] }
+
+// replaceProgram returns the manual's program that replaces every server.
+func replaceProgram(t *testing.T) snippet { return serverPrograms(t)[2] }
 
 // memberStatuses returns the status of each member that the client's agent lists, by name.
 func memberStatuses(t *testing.T, client *nomad.Client) map[string]nomad.MemberStatus {
@@ -190,7 +194,7 @@ func TestDeployFollowsJobFile(t *testing.T) {
 	}
 }
 
-// buildShortRestart builds the guide's rolling restart with a minimum healthy time of a millisecond.
+// buildShortRestart builds the manual's rolling restart with a minimum healthy time of a millisecond.
 // TestProgramsOnRealServers runs the program unchanged.
 func buildShortRestart(t *testing.T) program {
 	skipIfShort(t)
@@ -215,6 +219,26 @@ func TestRemoveDeadServer(t *testing.T) {
 	require.NoError(t, err, output)
 	assert.Equal(t, "removed server-3\n", output)
 	assert.NotContains(t, memberStatuses(t, cluster.Client("server-1")), "server-3.global")
+}
+
+// TestReplacementKeepsOldServer shows that the program destroys nothing unless a new server has joined.
+func TestReplacementKeepsOldServer(t *testing.T) {
+	skipIfShort(t)
+	if _, err := exec.LookPath("sh"); err != nil {
+		t.Skip("the program runs its commands with sh")
+	}
+	t.Parallel()
+	replace := buildProgram(t, replaceProgram(t).
+		replace(t, "replace, logReason)", "replace, logReason, survey.WithMinHealthyTime(0))"))
+	cluster := nomadtest.New(t, nomadtest.Servers(3))
+	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2") + "," + cluster.URL("server-3")}
+
+	for create, cause := range map[string]string{"exit 3": "exit status 3", "true": "address"} {
+		output, err := replace.run(t, env, "global", create, "echo destroyed >&2")
+		assert.Error(t, err, create)
+		assert.Regexp(t, "restarting server-.*"+cause, output)
+		assert.NotContains(t, output, "destroyed")
+	}
 }
 
 // TestRollingRestartRefusesUncheckedServer leaves out the address of a server, which cannot be

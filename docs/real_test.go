@@ -4,10 +4,12 @@ package docs
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +21,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/realcluster"
+	"github.com/nomad-go/nomad/maintain"
 )
 
 // These ACL policies grant exactly the capabilities that the manual names for each program.
@@ -26,29 +29,38 @@ const (
 	listPolicy    = `node { policy = "read" }`
 	removePolicy  = `node { policy = "read" }` + "\n" + `agent { policy = "write" }`
 	restartPolicy = `node { policy = "read" }` + "\n" + `operator { policy = "read" }` + "\n" + `agent { policy = "read" }`
+	replacePolicy = `node { policy = "read" }` + "\n" + `operator { policy = "read" }` + "\n" + `agent { policy = "write" }`
 	deployPolicy  = `namespace "default" { capabilities = ["submit-job"] }`
 )
 
-// TestProgramsOnRealServers runs the complete programs of the README and the guide against real
-// servers with mutual TLS and ACLs, and checks what they have done to the cluster.
-//
-// The steps share one cluster, and follow what an operator would do. A fourth server joins, and
-// one of the first three dies. The dead server is removed, because it would block a rolling restart.
-// Then all servers are restarted, and a job is deployed while the leader is down. Finally two
-// servers die, and the removal has to refuse to work without a quorum.
+// TestProgramsOnRealServers runs the complete programs of the manual against real servers with
+// mutual TLS and ACLs, and checks what they have done to the cluster.
 func TestProgramsOnRealServers(t *testing.T) {
 	binary := os.Getenv("NOMAD_BIN")
 	if binary == "" {
 		t.Skip("it requires a binary of Nomad in NOMAD_BIN")
 	}
 	options := realcluster.Options{Binary: binary, TLS: true, ACLs: true, Workers: true}
+
+	// Both parts mostly wait, so they run at once even where t.Parallel would not allow it.
+	var running sync.WaitGroup
+	running.Go(func() { t.Run("keep the servers", func(t *testing.T) { testOperations(t, options) }) })
+	running.Go(func() { t.Run("replace every server", func(t *testing.T) { testReplacement(t, options) }) })
+	running.Wait()
+}
+
+// testOperations runs all programs but the one that replaces every server.
+//
+// The steps share one cluster, and follow what an operator would do. A fourth server joins, and
+// one of the first three dies. The dead server is removed, because it would block a rolling restart.
+// Then all servers are restarted, and a job is deployed while the leader is down. Finally two
+// servers die, and the removal has to refuse to work without a quorum.
+func testOperations(t *testing.T, options realcluster.Options) {
 	cluster, err := realcluster.Start(t.Context(), options)
 	require.NoError(t, err)
 	t.Cleanup(cluster.Close)
-	admin, err := cluster.Client(nomad.WithWaitForReady())
-	require.NoError(t, err)
-	t.Cleanup(func() { admin.Close() })
-	r := &realRegion{cluster: cluster, admin: admin}
+	r := &realRegion{cluster: cluster}
+	r.connect(t)
 
 	listEnv := r.environment(t, "list", listPolicy)
 	removeEnv := r.environment(t, "remove", removePolicy)
@@ -83,7 +95,7 @@ func TestProgramsOnRealServers(t *testing.T) {
 			_, err := remove.run(t, env, refused)
 			require.Error(t, err, refused)
 		}
-		require.Len(t, memberStatuses(t, admin), 4)
+		require.Len(t, memberStatuses(t, r.admin), 4)
 
 		leader, err := r.leader(t).Client()
 		require.NoError(t, err)
@@ -166,10 +178,87 @@ func TestProgramsOnRealServers(t *testing.T) {
 	})
 }
 
-// runRollingRestart runs the guide's program until it ends. Its restart command prints the name and
+// testReplacement bootstraps a region as servers.md describes, and replaces all of its servers with a
+// program that knows only the addresses of the old ones.
+func testReplacement(t *testing.T, options realcluster.Options) {
+	options.IsEmpty = true
+	cluster, err := realcluster.Start(t.Context(), options)
+	require.NoError(t, err)
+	t.Cleanup(cluster.Close)
+	create := func(leaves bool) *realcluster.Agent {
+		server, err := cluster.AddUnjoined(t.Context(), realcluster.Unjoined{Region: "global", Expect: 3, Leaves: leaves})
+		require.NoError(t, err)
+		return server
+	}
+	// Gossip needs about 40 s to notice that a server has stopped without leaving, so only one does that.
+	old := []*realcluster.Agent{create(false), create(true), create(true)}
+	r := bootstrap(t, cluster)
+	env := append(r.environment(t, "replace", replacePolicy), r.addresses(old[0]))
+
+	// Seven checks of 30 s would make this the longer part. The rolling restart runs with that default.
+	const short = "survey.WithMinHealthyTime(time.Second)"
+	replace := buildProgram(t, replaceProgram(t).
+		replace(t, "region, logReason)", "region, logReason, "+short+")").
+		replace(t, "replace, logReason)", "replace, logReason, "+short+")"))
+	const command = `echo "command: %s $SERVER_NAME $SERVER_IP" >&2 && read -r line && echo "$line"`
+	cmd := replace.command(t, env, "global", fmt.Sprintf(command, "create"), fmt.Sprintf(command, "destroy"))
+
+	var created []*realcluster.Agent
+	serveCommands(t, cmd, func(line string) string {
+		action, target, _ := strings.Cut(line, " ")
+		server := findServer(t, old, target)
+		if action == "destroy" {
+			r.connect(t)
+			require.Len(t, r.running(), 4)
+			require.Equal(t, memberNames(r.running()), r.voters(t), "the new server must vote first")
+			server.Stop()
+			return ""
+		}
+		r.requireAllHealthy(t)
+		added := create(false)
+		created = append(created, added)
+		return added.SerfAddr()
+	})
+
+	require.Equal(t, memberNames(created), memberNames(r.running()))
+	r.requireAllHealthy(t)
+	for _, server := range old {
+		assert.Empty(t, r.statusesOf(t, memberName(server)), "no server may list an old name")
+	}
+}
+
+// bootstrap joins the empty servers of a cluster without a token, and then creates the management token.
+func bootstrap(t *testing.T, cluster *realcluster.Cluster) *realRegion {
+	client, err := cluster.Client(nomad.WithToken(""))
+	require.NoError(t, err)
+	defer client.Close()
+	var addresses []string
+	for _, server := range cluster.Servers() {
+		addresses = append(addresses, server.SerfAddr())
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	require.NoError(t, maintain.Join(ctx, client, addresses))
+	require.NoError(t, cluster.AwaitHealthy(ctx))
+	require.NoError(t, cluster.BootstrapACLs(ctx))
+	r := &realRegion{cluster: cluster}
+	r.connect(t)
+	return r
+}
+
+// runRollingRestart runs the manual's program until it ends. Its restart command prints the name and
 // IP address that it was given, and then blocks on its input until restart has returned.
 func runRollingRestart(t *testing.T, p program, env []string, servers []*realcluster.Agent, restart func(*realcluster.Agent)) {
 	cmd := p.command(t, env, "global", `echo "command: $SERVER_NAME $SERVER_IP" && read -r line`)
+	serveCommands(t, cmd, func(target string) string {
+		restart(findServer(t, servers, target))
+		return ""
+	})
+}
+
+// serveCommands runs a program until it ends. For each line of its output that begins with "command: ",
+// it passes the rest to serve, and writes the result to the program's input as a line.
+func serveCommands(t *testing.T, cmd *exec.Cmd, serve func(string) string) {
 	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
 	defer stdin.Close()
@@ -181,25 +270,35 @@ func runRollingRestart(t *testing.T, p program, env []string, servers []*realclu
 	lines := bufio.NewScanner(stdout)
 	for lines.Scan() {
 		t.Log(lines.Text())
-		target, isCommand := strings.CutPrefix(lines.Text(), "command: ")
-		if !isCommand {
-			continue
+		if command, isCommand := strings.CutPrefix(lines.Text(), "command: "); isCommand {
+			_, err := fmt.Fprintln(stdin, serve(command))
+			require.NoError(t, err)
 		}
-		i := slices.IndexFunc(servers, func(server *realcluster.Agent) bool {
-			return target == memberName(server)+" "+server.IP
-		})
-		require.NotEqual(t, -1, i, "%q is not a running server", target)
-		restart(servers[i])
-		_, err := fmt.Fprintln(stdin)
-		require.NoError(t, err)
 	}
 	require.NoError(t, cmd.Wait())
+}
+
+// findServer returns the server whose full name and IP address are in target, separated by a space.
+func findServer(t *testing.T, servers []*realcluster.Agent, target string) *realcluster.Agent {
+	i := slices.IndexFunc(servers, func(server *realcluster.Agent) bool {
+		return target == memberName(server)+" "+server.IP
+	})
+	require.NotEqual(t, -1, i, "%q is not one of the expected servers", target)
+	return servers[i]
 }
 
 // realRegion inspects a cluster of real servers with a management token.
 type realRegion struct {
 	cluster *realcluster.Cluster
 	admin   *nomad.Client
+}
+
+// connect makes a new Client for admin, with the addresses of all servers that the cluster has by now.
+func (r *realRegion) connect(t *testing.T) {
+	admin, err := r.cluster.Client(nomad.WithWaitForReady())
+	require.NoError(t, err)
+	t.Cleanup(func() { admin.Close() })
+	r.admin = admin
 }
 
 func (r *realRegion) request(t *testing.T, method, path string, body, out any) {

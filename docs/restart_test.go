@@ -12,7 +12,7 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-// buildTaggedRestart builds the guide's rolling restart with addressFromTag, and without a minimum
+// buildTaggedRestart builds the manual's rolling restart with addressFromTag, and without a minimum
 // healthy time. It times out after the duration in the environment variable WAIT.
 func buildTaggedRestart(t *testing.T) program {
 	source := restartProgram(t).
@@ -26,7 +26,7 @@ func buildTaggedRestart(t *testing.T) program {
 	return buildProgram(t, source)
 }
 
-// restartSimulated runs the guide's rolling restart with a command that restarts a simulated server.
+// restartSimulated runs the manual's rolling restart with a command that restarts a simulated server.
 // It returns the names that the command was given, and the program's output.
 func restartSimulated(t *testing.T, p program, cluster *nomadtest.Cluster, env []string, region string) (names []string, output string, err error) {
 	if _, err := exec.LookPath("sh"); err != nil {

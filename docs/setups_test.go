@@ -49,7 +49,7 @@ func buildExample(t *testing.T, name string) program {
 	return program(binary)
 }
 
-// TestProgramsInEachSetup runs the programs that act on servers in each setup that the guide
+// TestProgramsInEachSetup runs the programs that act on servers in each setup that the manual
 // recommends. A program either does its job, or changes nothing and ends with the cause.
 func TestProgramsInEachSetup(t *testing.T) {
 	skipIfShort(t)
