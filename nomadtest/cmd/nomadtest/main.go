@@ -47,7 +47,8 @@
 //	stall-after  bytes         goes silent after that many bytes of the body
 //
 // The fields "endpoints", "times", "for" (a duration) and "share" (0 to 1) limit which requests a
-// fault affects. An endpoint can include a method, as in "PUT /v1/jobs".
+// fault affects. An endpoint can include a method, as in "PUT /v1/jobs". PUT also matches POST,
+// which package nomad sends in place of most PUTs.
 package main
 
 import (
