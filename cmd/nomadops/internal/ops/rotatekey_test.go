@@ -92,7 +92,7 @@ func TestRotationNamesAHungServer(t *testing.T) {
 // TestAdviceForReplacedServer has a dead server, and a running one with its ID or its Raft address.
 func TestAdviceForReplacedServer(t *testing.T) {
 	const want = "server-3.global has been replaced by server-4.global; a prune alone can cause an outage, " +
-		"so follow https://github.com/nomad-go/nomad/blob/main/docs/guide.md#remove-a-dead-server instead"
+		"so follow https://github.com/nomad-go/nomad/blob/main/docs/servers.md#if-the-replacement-is-already-running instead"
 	for name, replace := range map[string]func(old, replacement *nomadtest.Agent){
 		"left, with the same ID": func(old, replacement *nomadtest.Agent) {
 			old.Leave()
