@@ -17,7 +17,8 @@ import (
 // maxLookups limits how many requests Nodes sends to the servers at the same time.
 const maxLookups = 8
 
-// Nodes returns all client nodes of a region, each with its status according to the servers and the health that its own agent reports.
+// Nodes returns all client nodes of a region, each with its status according to the servers and the
+// health that its own agent reports.
 //
 //	nodes, err := survey.Nodes(ctx, client)
 //	if err != nil {
@@ -27,29 +28,39 @@ const maxLookups = 8
 //		fmt.Println(node) // client-1: ready, healthy
 //	}
 //
-// The region is the one of nomad.WithRegion, or else the agent's own. The nodes are sorted by name. For the health of the servers, use [Run]
-// or [Look].
+// The region is the one of nomad.WithRegion, or else the agent's own. The nodes are sorted by name.
+// For the health of the servers, use [Run] or [Look].
 //
-// Each agent is asked at the address that it advertises. If it cannot be reached from here, its health is unknown, and Node.Err says why. No
-// ACL token, password or header of nomad.WithHeader is sent to a node. With Nomad's own certificates, set nomad.TLS.ServerName to the name of
-// the agent that the Client connects to, server.<region>.nomad or client.<region>.nomad. Nodes then accepts either name from the nodes,
-// because a node can also be a server. A Client with a unix socket cannot reach any node.
+// Each agent is asked at the address that it advertises. If it cannot be reached from here, its health
+// is unknown, and Node.Err says why. No ACL token, password or header of nomad.WithHeader is sent to a
+// node.
 //
-// Nodes that advertise the same address, such as 127.0.0.1, have unknown health, because one agent would answer for all of them. A node that
-// is down does not count against another node that has taken over its address.
+// It fails without nodes if the servers do not list them, for example with ErrNoLeader: it does not
+// wait for an election. If the context ends later, it returns the context's error together with all
+// nodes, and the health of the remaining ones is unknown.
+//
+// It requires the ACL capability node:read. With nomad.WithRegion, the token must also be valid in the
+// agent's own region.
+//
+// Endpoints: GET /v1/nodes, GET /v1/node/:id and, on each node, GET /v1/agent/health
+//
+// # Limits
+//
+// With Nomad's own certificates, set nomad.TLS.ServerName to the name of the agent that the Client
+// connects to, server.<region>.nomad or client.<region>.nomad. Nodes then accepts either name from the
+// nodes, because a node can also be a server. A Client with a unix socket cannot reach any node.
+//
+// Nodes that advertise the same address, such as 127.0.0.1, have unknown health, because one agent
+// would answer for all of them. A node that is down does not count against another node that has taken
+// over its address.
 //
 // A node whose TLS was turned on with SIGHUP still advertises plain HTTP, so its health is unknown.
 //
-// It accepts the options [WithConcurrency] and [WithTimeout]. A node that hangs occupies one of the concurrent requests until its timeout,
-// which is DefaultNodeTimeout by default, and the other requests continue. The servers get one request per node, at most 8 at a time.
+// # Options
 //
-// It fails without nodes if the servers do not list them, for example with ErrNoLeader: it does not wait for an election. If the context
-// ends later, it returns the context's error together with all nodes, and the health of the remaining ones is unknown.
-//
-// It requires the ACL capability node:read. With nomad.WithRegion, the token must also be valid in
-// the agent's own region.
-//
-// Endpoints: GET /v1/nodes, GET /v1/node/:id and, on each node, GET /v1/agent/health
+// It accepts the options [WithConcurrency] and [WithTimeout]. A node that hangs occupies one of the
+// concurrent requests until its timeout, which is DefaultNodeTimeout by default, and the other
+// requests continue. The servers get one request per node, at most 8 at a time.
 func Nodes(ctx context.Context, client *nomad.Client, opts ...Option) ([]Node, error) {
 	s, err := newSettings(append([]Option{WithTimeout(DefaultNodeTimeout)}, opts...))
 	if err != nil {

@@ -46,21 +46,6 @@ func newSettings(opts []Option) (*settings, error) {
 // nomad.WithAddress accepts. It takes precedence over WithPort and WithHTTPS. You need this option if
 // servers share an IP address, as they do in package nomadtest.
 //
-// By default the address is guessed, because gossip does not say where a server listens for HTTP.
-// The guess is the IP address at which the server gossips. The port of the Client's address is tried
-// first, and then 4646. If the Client's address has no port, WaitUntilSafeToStop and
-// LookUntilSafeToStop try 4646 before 80 or 443. A server that gossips at 127.0.0.1 or ::1 is not
-// tried at 4646 if the Client's address names another port, because that could reach an unrelated
-// agent on your own machine.
-//
-// If another cluster has the same server names and gossip addresses, its servers can be taken for
-// yours. Look reports that in Cluster.Problems if it notices, which it does not always. Different
-// server names keep the clusters apart.
-//
-// The scheme is that of the Client's address, so a Client with an https address never tries http. If
-// the address uses http but the Client has TLS settings, as behind a load balancer that adds TLS,
-// each port is tried with https first.
-//
 // A guessed address gets no token, password or header of nomad.WithHeader until it has answered a
 // request without them as Nomad does, and gets none if it names a leader outside the gossip pool. The
 // same holds for an address from this function whose host is the server's gossip IP address. Any
@@ -69,6 +54,23 @@ func newSettings(opts []Option) (*settings, error) {
 // If Run cannot use an address, Server.Err is ErrInvalidArgument. Look skips a server for which the
 // function returns an empty string. Run and Look call the function from the goroutine that called
 // them, so it needs no lock. Nodes does not accept this option.
+//
+// # Guessed addresses
+//
+// By default the address is guessed, because gossip does not say where a server listens for HTTP.
+// The guess is the IP address at which the server gossips. The port of the Client's address is tried
+// first, and then 4646. If the Client's address has no port, WaitUntilSafeToStop and
+// LookUntilSafeToStop try 4646 before 80 or 443. A server that gossips at 127.0.0.1 or ::1 is not
+// tried at 4646 if the Client's address names another port, because that could reach an unrelated
+// agent on your own machine.
+//
+// The scheme is that of the Client's address, so a Client with an https address never tries http. If
+// the address uses http but the Client has TLS settings, as behind a load balancer that adds TLS,
+// each port is tried with https first.
+//
+// If another cluster has the same server names and gossip addresses, its servers can be taken for
+// yours. Look reports that in Cluster.Problems if it notices, which it does not always. Different
+// server names keep the clusters apart.
 func WithAddress(address func(nomad.Member) string) Option {
 	return surveyopts.NewOption(func(s *surveyopts.Settings) error {
 		if address == nil {

@@ -24,6 +24,8 @@
 // Servers learn of a change one after the other, so their views can differ for a few seconds. If the views stay different, the servers
 // cannot gossip with each other, for example because of a network partition.
 //
+// # Timeouts
+//
 // A request that exceeds a timeout of this package fails like one that exceeds the Client's timeout.
 // Its error matches [nomad.ErrUnavailable] and [context.DeadlineExceeded], and also
 // [nomad.ErrTooManyRequests] if the request was waiting for an agent at its connection limit. The last
@@ -41,29 +43,41 @@ import (
 	"github.com/nomad-go/nomad/internal/transport"
 )
 
-// Run asks each server that the Client's agent knows for its health and its view of the gossip pool, and compares the responses.
+// Run asks each server that the Client's agent knows for its health and its view of the gossip pool,
+// and compares the responses.
 //
-// It also asks the servers that have failed or left. If such a server responds, it is running but cut off from the others. A server that
-// has left gets at most 2 s or half of the remaining time, and is in Report.Servers only if it responds.
+// An error that concerns one server is in Server.Err. It is ErrInvalidResponse if a different server
+// responds at the address. Run fails without a Report if Members fails, and with ErrInvalidArgument if
+// an option cannot be used. If the context ends, Run returns the context's error and a Report of the
+// responses so far. The remaining servers then have the context's error in Server.Err.
 //
-// An error that concerns one server is in Server.Err. It is ErrInvalidResponse if a different server responds at the address. Run fails
-// without a Report if Members fails, and with ErrInvalidArgument if an option cannot be used. If the context ends, Run returns the
-// context's error and a Report of the responses so far. The remaining servers then have the context's error in Server.Err.
+// It sends the ACL token to every address in the gossip pool that responds as Nomad does. Give the
+// context a deadline, because Run has no overall timeout.
 //
-// Run guesses the address of each server as [WithAddress] describes. It sends the Client's ACL token, the password of WithBasicAuth and the
-// headers of WithHeader only to an address that has answered a request without them as Nomad does. For any other program at the address,
-// Server.Err is ErrInvalidResponse. This check prevents accidents, but it does not stop a host that imitates Nomad, and anyone who can join
-// the gossip pool can add an address. If the Client's address uses http, the secrets can also be sent unencrypted. To protect them, use https
-// or a token that only has node:read. With https, the certificates must be valid as [HTTPSAddress] describes. A Client whose own address is
-// a unix socket cannot reach other servers, and each Server.Err says so.
+// It requires the ACL capability node:read.
+//
+// # Addresses and credentials
+//
+// Run guesses the address of each server as [WithAddress] describes. It sends the Client's ACL token,
+// the password of WithBasicAuth and the headers of WithHeader only to an address that has answered a
+// request without them as Nomad does. For any other program at the address, Server.Err is
+// ErrInvalidResponse. This check prevents accidents, but it does not stop a host that imitates Nomad,
+// and anyone who can join the gossip pool can add an address. If the Client's address uses http, the
+// secrets can also be sent unencrypted. To protect them, use https or a token that only has node:read.
+// With https, the certificates must be valid as [HTTPSAddress] describes. A Client whose own address
+// is a unix socket cannot reach other servers, and each Server.Err says so.
+//
+// Run also asks the servers that have failed or left. If such a server responds, it is running but cut
+// off from the others. A server that has left gets at most 2 s or half of the remaining time, and is
+// in Report.Servers only if it responds.
+//
+// # Large clusters
 //
 // A survey of a thousand servers transfers about a gigabyte, but keeps little of that in memory.
 //
-// Give the context a deadline. Run has no overall timeout, and no limit on the number of servers that the agent can list. If no server
-// responds, each batch of WithConcurrency servers takes the timeout of WithTimeout. With the defaults, that is more than five minutes for a
-// thousand servers.
-//
-// It requires the ACL capability node:read.
+// Run has no limit on the number of servers that the agent can list. If no server responds, each batch
+// of WithConcurrency servers takes the timeout of WithTimeout. With the defaults, that is more than
+// five minutes for a thousand servers.
 func Run(ctx context.Context, client *nomad.Client, opts ...Option) (*Report, error) {
 	ctx = nomad.FailFast(ctx) // A server that is down is a result to report, not a reason to wait.
 	s, err := newSettings(opts)
