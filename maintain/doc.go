@@ -17,6 +17,11 @@
 //
 // The methods Join and ForceLeave of nomad.Agent are one request each, and make none of these checks.
 //
+// No check reserves anything, so run only one of these functions in a region at a time. Give each a
+// context with a deadline.
+//
+// # Options and addresses
+//
 // The functions take the options of package survey, and one list can serve all three. They ask each
 // server at its own HTTP address, which is guessed as [survey.WithAddress] describes, and
 // [survey.WithOnWait] logs why they wait. If you can reach only a load balancer, pass
@@ -24,7 +29,4 @@
 //
 // If the servers that the Client lists will be replaced, make it with [nomad.WithDiscovery]. The
 // functions then follow the new ones.
-//
-// No check reserves anything, so run only one of these functions in a region at a time. Give each a
-// context with a deadline.
 package maintain

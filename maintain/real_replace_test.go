@@ -37,21 +37,28 @@ func (c realCluster) listing(servers ...*realcluster.Agent) *nomad.Client {
 
 // After the roll, the log begins with peers that no longer exist, and a new server replays those.
 func TestSlowReplaceAllServers(t *testing.T) {
+	t.Run("one address", func(t *testing.T) { replaceAllServers(t, false) })
+	t.Run("a list", func(t *testing.T) { replaceAllServers(t, true) })
+}
+
+// replaceAllServers gives each server a successor at a new address, with one Client that has discovery,
+// and lists one or all of the old servers.
+func replaceAllServers(t *testing.T, listsAll bool) {
 	inEachRealSetUp(t, realcluster.Options{IsEmpty: true}, func(t *testing.T, c realCluster) {
 		servers := c.bootstrapLeavers()
 		requireJob := c.registerJob()
-		client := c.listing(servers...)
+		if !listsAll {
+			_, followers := c.roles()
+			servers = followers[:1] // It is the first to be replaced.
+		}
+		client := c.client(servers[0], nomad.WithAddresses(c.listing(servers...).Addresses()...), nomad.WithDiscovery(0))
 		var added []*realcluster.Agent
 		replace := func(ctx context.Context, m nomad.Member) error {
-			current := client
-			if len(added) == 2 {
-				current = c.listing(added...) // The Client's last server is about to stop.
-			}
 			c.named(m).Stop()
-			require.NoError(t, maintain.Remove(ctx, current, m.Name, c.logging()))
+			require.NoError(t, maintain.Remove(ctx, client, m.Name, c.logging()))
 			added = append(added, c.unjoined("global", 3))
-			require.NoError(t, maintain.Join(ctx, current, serfAddrs(added[len(added)-1]), c.logging()))
-			return survey.WaitUntilSafeToStop(ctx, current, "global", c.logging(), quick)
+			require.NoError(t, maintain.Join(ctx, client, serfAddrs(added[len(added)-1]), c.logging()))
+			return survey.WaitUntilSafeToStop(ctx, client, "global", c.logging(), quick)
 		}
 		require.NoError(t, maintain.Restart(within(t, 10*time.Minute), client, "global", replace, c.logging(), quick))
 		require.Len(t, added, 3)
@@ -192,4 +199,27 @@ func TestSlowRebuildWhereOwnJoinIsRefused(t *testing.T) {
 	t.Log("the join took", time.Since(began))
 	require.NotZero(t, refusals.Load())
 	c.requireVoters(first, 3)
+}
+
+// The function destroys a server, and its replacement never starts.
+func TestSlowRollWhoseImageDoesNotBoot(t *testing.T) {
+	c := startReal(t, true)
+	servers := c.bootstrapLeavers()
+	for range 2 {
+		added := c.add(realcluster.Unjoined{Leaves: true})
+		require.NoError(t, c.join(servers[0], added))
+		servers = append(servers, added)
+	}
+	c.requireVoters(servers[0], 5)
+	client, destroyed := c.listing(servers...), 0
+	destroy := func(ctx context.Context, m nomad.Member) error {
+		destroyed++
+		c.named(m).Stop()
+		return maintain.Remove(ctx, client, m.Name, c.logging())
+	}
+	for range 2 {
+		err := maintain.Restart(within(t, 90*time.Second), client, "global", destroy, c.logging(), quick)
+		require.ErrorContains(t, err, "there are fewer servers (4) than addresses (5)")
+	}
+	require.Equal(t, 1, destroyed)
 }
