@@ -1,13 +1,10 @@
 package transport
 
 import (
-	"context"
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
-
-	"github.com/nomad-go/nomad/internal/agentconn"
+	"testing"
 )
 
 // This file keeps proxies from sending a write twice. By default, nginx repeats a PUT at another server
@@ -15,8 +12,8 @@ import (
 // repeat a POST, and nearly all of Nomad's endpoints accept both methods.
 
 const (
-	minTestPort = 10000           // The servers of httptest and nomadtest have ports from here up.
-	pingTimeout = 2 * time.Second // A first write waits this long to learn whether it goes to a proxy.
+	minTestPort  = 10000         // The servers of httptest and nomadtest have ports from here up.
+	inMemoryHost = "example.com" // The server of httptest.NewTestServer has this host, without a port.
 )
 
 // isSaferAsPOST reports whether the request is a PUT that must not run twice, and that Nomad also
@@ -28,28 +25,12 @@ func (r *request) isSaferAsPOST() bool {
 	return strings.HasPrefix(r.path, "/v1/") && !r.route.requiresPUT
 }
 
-// mayBeFake reports whether an address may belong to the fake agent of a test, which often insists on
-// PUT. A tunnel to a proxy can have the same kind of address, so one that has never responded is pinged.
-func (t *Transport) mayBeFake(ctx context.Context, to *agent) bool {
-	if port, _ := strconv.Atoi(to.url.Port()); port < minTestPort || !to.isOnThisMachine() {
+// mayBeFake reports whether the agent may be the fake of a test, which often insists on PUT. The
+// address alone does not show that, because a tunnel to a proxy can have the same kind of address.
+func (a *agent) mayBeFake() bool {
+	if !testing.Testing() || a.hasServerHeader.Load() {
 		return false
 	}
-	if t.conns.pool != nil && to.respondedAt.Load() == 0 {
-		t.ping(ctx, to)
-	}
-	return !to.hasServerHeader.Load()
-}
-
-// ping records who responds at an address. It ignores a failure, which the write reports if it recurs.
-func (t *Transport) ping(call context.Context, to *agent) {
-	// The ping does not get the values of the call's context, because the caller's trace is among them.
-	ctx, cancel := context.WithTimeout(t.conns.lifetime, pingTimeout)
-	defer cancel()
-	defer context.AfterFunc(call, cancel)()
-	ctx = agentconn.WithTicket(ctx, &agentconn.Ticket{ServerName: t.config.ServerName, SkipsPing: true})
-	if res, err := t.conns.pool.RoundTrip(agentconn.NewPing(to.url.Scheme, to.url.Host).WithContext(ctx)); err == nil {
-		res.Body.Close()
-		// The status is left out, because a success without Nomad's mark would make an agent look fake.
-		to.noteResponse(&http.Response{Header: res.Header})
-	}
+	port, _ := strconv.Atoi(a.url.Port())
+	return a.url.Host == inMemoryHost || port >= minTestPort && a.isOnThisMachine()
 }

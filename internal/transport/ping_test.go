@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/memnet"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 )
 
@@ -46,6 +47,19 @@ func (j *journal) String() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return strings.Join(j.entries, " ")
+}
+
+// serveInMemory serves an address in the caller's bubble. The handler gets pings too.
+func serveInMemory(t *testing.T, handler http.Handler, address string) {
+	listener, err := memnet.Listen("tcp", address)
+	require.NoError(t, err)
+	server := &http.Server{Handler: handler, DisableGeneralOptionsHandler: true}
+	go server.Serve(listener)
+	t.Cleanup(func() {
+		server.Close()
+		listener.Close()
+		memnet.Release(address)
+	})
 }
 
 // writeOnNewConnection closes the Client's idle connections, and sends a write.
