@@ -41,7 +41,7 @@ type FaultOption func(*Injection)
 // matches everything below it.
 //
 // A method and a space may precede the path, as in "PUT /v1/jobs". The fault then applies only to
-// requests with exactly that method, although Nomad treats PUT and POST alike.
+// requests with that method. PUT also matches POST, because a Client sends most PUTs as POST.
 //
 // On panics if the method is unknown, or if a path below /v1/agent/ is not a known endpoint.
 func On(endpoints ...string) FaultOption {
@@ -88,7 +88,8 @@ func parsePattern(endpoint string) pattern {
 }
 
 func (p pattern) matches(r *http.Request) bool {
-	if p.method != "" && p.method != r.Method {
+	isPUTSentAsPOST := p.method == http.MethodPut && r.Method == http.MethodPost
+	if p.method != "" && p.method != r.Method && !isPUTSentAsPOST {
 		return false
 	}
 	return r.URL.Path == p.path || strings.HasSuffix(p.path, "/") && strings.HasPrefix(r.URL.Path, p.path)

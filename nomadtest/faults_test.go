@@ -351,10 +351,10 @@ func TestOnWithMethod(t *testing.T) {
 	agent.Inject(nomadtest.Status(marker, ""), nomadtest.On("PUT /v1/jobs", "DELETE /v1/job/", "GET members", "POST /v1/var/a b", "/v1/var/c d"))
 	cluster.Agent("client-1").Inject(nomadtest.Status(marker, ""), nomadtest.On("GET /v1/client/fs/ls/"))
 	for request, want := range map[string]int{
-		"PUT /v1/jobs": marker, "GET /v1/jobs": 200, "POST /v1/jobs": 501,
-		"DELETE /v1/job/web": marker, "GET /v1/job/web": 404,
+		"PUT /v1/jobs": marker, "GET /v1/jobs": 200, "POST /v1/jobs": marker,
+		"DELETE /v1/job/web": marker, "GET /v1/job/web": 404, "POST /v1/job/web": 501,
 		"GET /v1/agent/members": marker, "PUT /v1/agent/members": 405,
-		"POST /v1/var/a%20b": marker, "GET /v1/var/c%20d": marker,
+		"POST /v1/var/a%20b": marker, "PUT /v1/var/a%20b": 501, "GET /v1/var/c%20d": marker,
 		"GET /v1/client/fs/ls/x": marker, "PUT /v1/client/fs/ls/x": 501,
 	} {
 		method, path, _ := strings.Cut(request, " ")
