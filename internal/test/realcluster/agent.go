@@ -15,12 +15,13 @@ import (
 )
 
 // These are the ports of all agents. They are below those that Linux gives to outgoing connections.
+// They are also below 10000, so that a test sends its writes with the same method as a program.
 const (
-	HTTPPort = 27200
-	RPCPort  = 27201
-	SerfPort = 27202
+	HTTPPort = 7200
+	RPCPort  = 7201
+	SerfPort = 7202
 
-	unusedPort = 27209
+	unusedPort = 7209
 )
 
 // Agent is a process of Nomad.
