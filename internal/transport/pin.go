@@ -47,14 +47,44 @@ func (s *retrier) isSubstitute(last result) bool {
 	if last.err != nil || last.agent == first || last.res.StatusCode != http.StatusOK {
 		return false
 	}
-	return first.seemsClientBeside(last.agent) || mayHaveNode(last.res)
+	if first.seemsClientBeside(last.agent) || !isBuffered(last.res) {
+		return true
+	}
+	hasNode, _ := req.showsNode(last.res)
+	return hasNode
 }
 
-// seemsClientBeside reports whether an agent is on this machine or is no Raft peer, while a server is not.
-// If the same holds for that server, it shows only that the program reaches servers through tunnels or NAT.
+// noteSelf records whether the first address has a node, if last is its description of itself.
+func (s *retrier) noteSelf(last result) {
+	first := s.monitor.region.given[0]
+	if !s.request.route.describesAgent || !s.monitor.hasAlternatives || last.agent != first {
+		return
+	}
+	if last.err != nil || !isBuffered(last.res) {
+		return
+	}
+	switch hasNode, isValid := s.request.showsNode(last.res); {
+	case hasNode:
+		first.hasShownNode.Store(true)
+	case isValid:
+		first.wasServer.Store(true)
+	}
+}
+
+// seemsClientBeside reports whether a program would take a server's description for that of its own
+// agent a.
+//
+// An agent on this machine counts even if it is a server, because the program takes that agent's name
+// for its machine's. Being no Raft peer counts only while nothing else is known. Neither counts if it
+// holds for the server too, which shows only that the program reaches servers through tunnels or NAT.
 func (a *agent) seemsClientBeside(server *agent) bool {
-	if a.isOnThisMachine() {
+	switch {
+	case a.hasShownNode.Load():
+		return true
+	case a.isOnThisMachine():
 		return !server.isOnThisMachine()
+	case a.wasServer.Load():
+		return false
 	}
 	return a.isNoPeer.Load() && !server.isNoPeer.Load()
 }
@@ -64,22 +94,26 @@ func (a *agent) isOnThisMachine() bool {
 	return a.isLoopback() || strings.EqualFold(a.url.Hostname(), "localhost")
 }
 
-// mayHaveNode reports whether a response of /v1/agent/self has a node ID, or has not arrived in full.
-func mayHaveNode(res *http.Response) bool {
-	body, isWhole := res.Body.(*bufferedBody)
-	if !isWhole {
-		return true
+// showsNode reports whether a buffered response of /v1/agent/self has a node ID, and whether it
+// describes an agent at all.
+func (r *request) showsNode(res *http.Response) (hasNode, isValid bool) {
+	body := res.Body.(*bufferedBody).buffer.Bytes()
+	if !r.isFromLibrary { // The library's own responses are decompressed before they are buffered.
+		body = plainText(res.Header, body, largeResponse)
 	}
 	var self struct {
-		Stats struct {
+		Stats *struct {
 			Client struct {
 				NodeID string `json:"node_id"`
 			}
 		}
 	}
 	// Rejecting malformed JSON is left to the caller.
-	_ = json.Unmarshal(plainText(res.Header, body.buffer.Bytes(), largeResponse), &self)
-	return self.Stats.Client.NodeID != ""
+	_ = json.Unmarshal(body, &self)
+	if self.Stats == nil {
+		return false, false
+	}
+	return self.Stats.Client.NodeID != "", true
 }
 
 // lacksRole reports whether err means that the agent has the wrong role for the request: it is a
