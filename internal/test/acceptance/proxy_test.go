@@ -24,6 +24,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/memnet"
+	agentreach "github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -34,12 +35,13 @@ const (
 	proxyVariable = "NOMAD_TEST_PROXY"
 )
 
-// TestProxies runs TestThroughProxy in a process for each kind of proxy, because net/http reads the variables once.
+// TestProxies runs TestThroughProxy and TestProxyForFoundAddress in a process for each kind of proxy, because
+// net/http reads the variables once.
 func TestProxies(t *testing.T) {
 	for _, kind := range []string{"http", "https", "socks5"} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			child := exec.Command(os.Args[0], "-test.run=^TestThroughProxy$")
+			child := exec.Command(os.Args[0], "-test.run=^Test(ThroughProxy|ProxyForFoundAddress)$")
 			for _, variable := range os.Environ() {
 				if name, _, _ := strings.Cut(strings.ToUpper(variable), "="); !strings.HasSuffix(name, "_PROXY") && name != "REQUEST_METHOD" {
 					child.Env = append(child.Env, variable)
@@ -261,4 +263,96 @@ func TestThroughProxy(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestProxyForFoundAddress asks an address that the Client was not given, in each way that the library
+// has. All addresses are in memory.
+func TestProxyForFoundAddress(t *testing.T) {
+	if os.Getenv(proxyVariable) != "http" {
+		t.Skip("TestProxies runs it in a process of its own")
+	}
+	const (
+		direct = "http://direct.invalid:4646"
+		found  = "http://192.0.2.2:4646"
+	)
+	pki := testkit.NewPKI(t)
+	for name, test := range map[string]struct {
+		addresses, found string
+		isProxied        bool
+	}{
+		"a name in NO_PROXY":       {direct, found, false},
+		"the local agent":          {"http://127.0.0.1:4646", found, false},
+		"localhost in capitals":    {"http://LOCALHOST:4646", found, false},
+		"IPv6":                     {direct, "http://[2001:db8::2]:4646", false},
+		"an address with a proxy":  {"http://agent.invalid:4646", found, true},
+		"a server is listed too":   {direct + ",http://192.0.2.1:4646", found, true},
+		"a found name":             {direct, "http://other.invalid:4646", true},
+		"a found address with TLS": {direct, "https://192.0.2.2:4646", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				scheme, host, _ := strings.Cut(test.found, "://")
+				listener, err := memnet.Listen("tcp", host)
+				require.NoError(t, err)
+				server := &http.Server{Handler: testkit.Responding(http.StatusOK, "application/json", members)}
+				t.Cleanup(func() { server.Close() })
+				if scheme == "https" {
+					go server.Serve(tls.NewListener(listener, &tls.Config{Certificates: []tls.Certificate{pki.Pair}}))
+				} else {
+					go server.Serve(listener)
+				}
+				proxy := &fakeProxy{agent: host}
+				proxy.start(t, "http", pki.Pair)
+
+				client := testkit.NewClient(t, nomad.WithAddresses(test.addresses), nomad.WithToken("token"),
+					nomad.WithTLS(nomad.TLS{CAPEM: pki.CAPEM, ServerName: "server.global.nomad"}))
+				anonymous, err := agentreach.NewAnonymous(client, nomad.RoleServer, "global")
+				require.NoError(t, err)
+				defer anonymous.Close()
+				for _, original := range []*nomad.Client{client, anonymous} {
+					copied, err := original.With(nomad.WithAddress(test.found))
+					require.NoError(t, err)
+					require.NoError(t, callNamed("Members")(t.Context(), copied))
+					synctest.Wait()
+					assert.Equal(t, test.isProxied, len(proxy.requests) > 0, "the proxy got %q", proxy.requests)
+					proxy.requests = nil
+					client.HTTPClient().CloseIdleConnections()
+				}
+			})
+		})
+	}
+
+	t.Run("discovery", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			var servers []*http.Server
+			for _, host := range []string{"direct.invalid:4646", "192.0.2.2:4646"} {
+				listener, err := memnet.Listen("tcp", host)
+				require.NoError(t, err)
+				server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					switch r.URL.Path {
+					case "/v1/status/leader":
+						io.WriteString(w, `"192.0.2.2:4647"`)
+					case "/v1/status/peers":
+						io.WriteString(w, `["192.0.2.2:4647"]`)
+					default:
+						io.WriteString(w, members)
+					}
+				})}
+				t.Cleanup(func() { server.Close() })
+				go server.Serve(listener)
+				servers = append(servers, server)
+			}
+			proxy := &fakeProxy{agent: "192.0.2.2:4646"}
+			proxy.start(t, "http", pki.Pair)
+			client := testkit.NewClient(t, nomad.WithAddress(direct), nomad.WithDiscovery(0), nomad.WithToken("token"))
+			require.NoError(t, callNamed("Members")(t.Context(), client))
+
+			synctest.Wait()
+			servers[0].Close()
+			time.Sleep(time.Minute)
+			require.NoError(t, callNamed("Members")(t.Context(), client))
+			assert.Equal(t, found, client.CurrentAddress())
+			assert.Empty(t, proxy.requests)
+		})
+	})
 }
