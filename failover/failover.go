@@ -14,6 +14,7 @@ package failover
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -52,7 +53,7 @@ import (
 //
 // WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
 // returns are not retried, and use only the credentials and TLS settings of config. If that has a token
-// and there is a token file, they use what the file held when NewClient was called. A token from an
+// and there is a token file, they use the file's present token. A token from an
 // option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
 // alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
 // is the first address.
@@ -109,10 +110,12 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 		client.Close()
 		return nil, err
 	}
+	var standIn string
 	if conf.SecretID != "" {
 		// The file takes precedence, because a program often does not know that its config has a token.
-		if token, isFromFile := client.HTTPClient().Transport.(optionPolicy).Token(); isFromFile {
-			conf.SecretID = cmp.Or(token, conf.SecretID)
+		if _, isFromFile := client.HTTPClient().Transport.(optionPolicy).Token(); isFromFile {
+			standIn = rand.Text()
+			conf.SecretID = standIn
 		}
 
 		// The official client adds its token to each request. Report now if they would all be refused.
@@ -143,7 +146,7 @@ func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	if !leadsTo(conf, first) {
 		conf.Address = address
 	}
-	conf.HttpClient = newHTTPClient(client, nodes, first, direct)
+	conf.HttpClient = newHTTPClient(client, nodes, first, direct, standIn)
 	return api.NewClient(conf)
 }
 

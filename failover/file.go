@@ -94,11 +94,12 @@ func (t *transport) readFromNode(req *http.Request) *http.Response {
 	direct.Host = node.host
 	// Any other header may be meant for a proxy in front of the agents.
 	direct.Header = http.Header{}
-	for _, name := range []string{"X-Nomad-Token", "Accept-Encoding"} {
+	for _, name := range []string{tokenHeader, "Accept-Encoding"} {
 		if values, ok := req.Header[name]; ok {
 			direct.Header[name] = values
 		}
 	}
+	t.replaceStandIn(direct)
 	res, err := t.nodes.Transport.RoundTrip(direct)
 	if err != nil {
 		cancel()

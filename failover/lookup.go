@@ -31,8 +31,9 @@ type lookupKey struct{}
 func (t *transport) lookUp(req *http.Request) (*http.Response, error) {
 	l := &lookup{ownToken: tokenOf(req)}
 	ctx := context.WithValue(req.Context(), lookupKey{}, l)
-	res, err := t.agents.Transport.RoundTrip(req.WithContext(ctx))
-	if l.usedOtherToken {
+	res, err := t.sendToAgents(req.WithContext(ctx))
+	// A request with the stand-in gets the file's token on its way to a node too.
+	if l.usedOtherToken && !t.hasStandIn(req) {
 		t.usesOptionToken.Store(true)
 	}
 	t.lookupAgent.Store(&l.agent)
@@ -58,9 +59,14 @@ func (l *lookup) prefers(status int) bool {
 
 // tokenOf returns the ACL token of a request. Nomad accepts it in either of two headers.
 func tokenOf(req *http.Request) string {
-	if token := strings.TrimSpace(req.Header.Get("X-Nomad-Token")); token != "" {
+	if token := strings.TrimSpace(req.Header.Get(tokenHeader)); token != "" {
 		return token
 	}
+	return bearerToken(req)
+}
+
+// bearerToken returns the token in the header Authorization of a request, if there is one.
+func bearerToken(req *http.Request) string {
 	scheme, token, _ := strings.Cut(strings.TrimSpace(req.Header.Get("Authorization")), " ")
 	if strings.EqualFold(scheme, "Bearer") {
 		return token

@@ -22,10 +22,11 @@ var errLacksToken = errors.New("a direct connection to a node requires the token
 // makes the official client turn to the agent.
 func askAgent(reason error) error { return &net.OpError{Op: "dial", Net: "tcp", Err: reason} }
 
-// A directPolicy decides which requests may bypass a nomad.Client. The Transport of that Client's
-// HTTPClient implements it.
+// A directPolicy decides which requests may bypass a nomad.Client, and has what they need. The Transport
+// of that Client's HTTPClient implements it.
 type directPolicy interface {
 	PrepareDirect(*http.Request) (canFallBack bool, err error)
+	Token() (token string, isFromFile bool)
 }
 
 // A transport sends requests for the agents through a nomad.Client, and all others directly.
@@ -36,6 +37,9 @@ type transport struct {
 	direct *http.Client // the HTTP client that api.NewClient would have used
 	first  *url.URL     // the first address, which stands for the agent in use
 	policy directPolicy
+
+	// standIn is the official client's SecretID if that stands for the token in a file. See token.go.
+	standIn string
 
 	diverted divertedFiles
 
@@ -50,8 +54,8 @@ type transport struct {
 
 // newHTTPClient returns a copy of direct that sends requests for the address first through client,
 // and those for the files on nodes through nodes.
-func newHTTPClient(client, nodes *nomad.Client, first *url.URL, direct *http.Client) *http.Client {
-	t := &transport{client: client, agents: client.HTTPClient(), nodes: nodes.HTTPClient(), direct: direct, first: first}
+func newHTTPClient(client, nodes *nomad.Client, first *url.URL, direct *http.Client, standIn string) *http.Client {
+	t := &transport{client: client, agents: client.HTTPClient(), nodes: nodes.HTTPClient(), direct: direct, first: first, standIn: standIn}
 	t.policy = t.agents.Transport.(directPolicy)
 	httpClient := *direct
 	httpClient.Transport = t
@@ -100,7 +104,7 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			return res, nil
 		}
 	}
-	return t.agents.Transport.RoundTrip(req)
+	return t.sendToAgents(req)
 }
 
 // sendElsewhere sends a request to another host than the agents, such as a node.
@@ -113,6 +117,7 @@ func (t *transport) sendElsewhere(req *http.Request) (*http.Response, error) {
 	if _, err := t.policy.PrepareDirect(req); err != nil {
 		return nil, askAgent(err)
 	}
+	t.replaceStandIn(req)
 	next := cmp.Or(t.direct.Transport, http.DefaultTransport)
 	if readsFile(req) {
 		t.diverted.take(req.URL.Path) // A client from GetNodeClient falls back to its own node.
@@ -142,6 +147,8 @@ func (t *transport) beforeDial(req *http.Request) error {
 	if err != nil {
 		return askAgent(err)
 	}
+	// The policy recognizes a client by its token, so it sees the stand-in, which never changes.
+	t.replaceStandIn(req)
 	if isLookup(req) {
 		t.clonedFor.Store(req.URL.Host, true)
 	}
