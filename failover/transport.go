@@ -26,6 +26,7 @@ func askAgent(reason error) error { return &net.OpError{Op: "dial", Net: "tcp", 
 // of that Client's HTTPClient implements it.
 type directPolicy interface {
 	PrepareDirect(*http.Request) (canFallBack bool, err error)
+	SkipsProxy(*url.URL) bool
 	Token() (token string, isFromFile bool)
 }
 
@@ -77,8 +78,13 @@ func (t *transport) asHTTPTransport(base *http.Transport) *http.Transport {
 	front.TLSClientConfig = base.TLSClientConfig // A program may still call api.ConfigureTLS.
 	front.TLSNextProto = base.TLSNextProto
 	front.Proxy = func(req *http.Request) (*url.URL, error) {
+		isForAgent := isFor(req.URL, t.first)
 		if err := t.beforeDial(req); err != nil || base.Proxy == nil {
 			return nil, err
+		}
+		// A WebSocket can now point at a discovered server, and must take the Client's way there.
+		if isForAgent && t.policy.SkipsProxy(req.URL) {
+			return nil, nil
 		}
 		return base.Proxy(req)
 	}
