@@ -37,40 +37,48 @@ import (
 // Every field of config has the same meaning as for [api.NewClient]. An option that sets addresses
 // replaces config.Address. [nomad.WithNamespace], [nomad.WithRegion] and [nomad.WithToken] are refused
 // with [nomad.ErrInvalidArgument] if config has another value, and so is a namespace that Nomad cannot
-// have. The token in the file of [nomad.WithTokenFile] takes precedence over config.SecretID.
-//
-// Like the official client, the result asks for compressed responses. On a fast network,
-// [nomad.WithCompression](false) makes it several times faster. A file that config.TLSConfig names can
-// have up to 4 MiB.
+// have. The present token in the file of [nomad.WithTokenFile] takes precedence over config.SecretID.
 //
 // The option [nomad.FromEnvironment] lets NOMAD_ADDR win over config.Address, and any TLS variable
 // then replaces all of config.TLSConfig. A token, namespace or region in config wins over its variable.
+//
+// Calls have no timeout, so give them a context. As an exception, the renewal of a lock times out
+// after the lock's TTL. Event streams and followed logs end when the client switches to another
+// agent.
+//
+// Like the official client, the result asks for compressed responses. On a fast network,
+// [nomad.WithCompression](false) makes it several times faster.
+//
+// # Several addresses
 //
 // If config.Address is a list, config.URL stands for the whole list too, so a program can pass either
 // of them on to another call of NewClient. Do not build other URLs from it, because its path holds the
 // further addresses. As with the official client, it is nil if the first address is an IP address
 // without a scheme.
 //
+// # WebSockets and nodes
+//
 // WebSockets, which alloc exec and job actions use, and the clients that [api.Client.GetNodeClient]
 // returns are not retried, and use only the credentials and TLS settings of config. If that has a token
-// and there is a token file, they use the file's present token. A token from an
-// option, such as [nomad.WithTokenFile], works for all other calls, including logs and files.
-// alloc exec takes its region only from config. A client from GetNodeClient can fail over if its node
-// is the first address.
+// and there is a token file, they use the file's present token. A token from an option, such as
+// [nomad.WithTokenFile], works for all other calls, including logs and files. alloc exec takes its
+// region only from config. A client from GetNodeClient can fail over if its node is the first address.
 //
 // If the address has https, a token or password is not sent to a node without TLS. Logs, files and
 // alloc exec then go through the agent in use, except with a client from GetNodeClient.
+//
+// # Redirects
 //
 // A call fails with [nomad.ErrRedirect] if it is redirected to another host or port, or from https
 // to http, because the token would go along. So does a write that a redirect would turn into a GET,
 // and a name with // or .. in it, which Nomad redirects to another name.
 // If config.HttpClient has a CheckRedirect, that function decides instead.
 //
-// A probe can continue, and be logged, for 4 s after [api.Client.Close].
+// # Limits
 //
-// Calls have no timeout, so give them a context. As an exception, the renewal of a lock times out
-// after the lock's TTL. Event streams and followed logs end when the client switches to another
-// agent.
+// A file that config.TLSConfig names can have up to 4 MiB.
+//
+// A probe can continue, and be logged, for 4 s after [api.Client.Close].
 func NewClient(config *api.Config, opts ...nomad.Option) (*api.Client, error) {
 	if config == nil {
 		return nil, fmt.Errorf("%w: failover.NewClient: the config is nil", nomad.ErrInvalidArgument)
