@@ -37,7 +37,7 @@ func TestFewConnections(t *testing.T) {
 	} {
 		name := fmt.Sprintf("%d goroutines and an agent that responds after %v: no call fails, and there are %d to %d connections",
 			test.goroutines, test.takes, test.least, test.most)
-		if testing.Short() && test.goroutines > 1000 {
+		if !everything() && test.goroutines > 1000 {
 			continue
 		}
 		inBubble(t, name, func(t *testing.T) {
@@ -134,19 +134,23 @@ func TestAfterBurst(t *testing.T) {
 
 // TestChance has what the scheduler of a busy machine decides. It must cost neither a second connection nor a response.
 func TestChance(t *testing.T) {
+	calls := 200
+	if everything() {
+		calls = 1000
+	}
 	inBubble(t, "one call makes one connection", func(t *testing.T) {
 		agent := serve(t, &agent{limit: 1000}, answersAfter(0))
-		for range 1000 {
+		for range calls {
 			get(t.Context(), connect(t), "/v1/x")
 		}
 		_, _, accepted := agent.counts()
-		assert.Equal(t, 1000, accepted)
+		assert.Equal(t, calls, accepted)
 	})
 	inBubble(t, "net/http reports the end of an empty response before it returns it: the connection ends later", func(t *testing.T) {
 		serve(t, &agent{limit: 100}, func(http.ResponseWriter, *http.Request) { time.Sleep(390 * ms) })
 		client := connect(t)
 		inParallel(8, func(int) {
-			for range 2000 {
+			for range 2 * calls {
 				_, err := client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/x"}, nil)
 				assert.NoError(t, err)
 			}
@@ -158,7 +162,7 @@ func TestChance(t *testing.T) {
 // is full lose some of their first ones: it closes the connection without a byte, as it would after it has acted.
 func TestSharedAgent(t *testing.T) {
 	for processes, difference := range map[int]float64{8: 1.2, 20: 2} { // between those that get the most and the least
-		if testing.Short() && processes > 8 {
+		if !everything() && processes > 8 {
 			continue
 		}
 		name := fmt.Sprintf("%d x 64 goroutines: no call fails, all get about the same, and newcomers get in within seconds", processes)

@@ -108,16 +108,20 @@ func TestBlockingQueriesLeaveBudget(t *testing.T) {
 
 // TestOutageOfManyReads has far more reads than the budget has retries, which all fail at the same moment. They are all answered.
 func TestOutageOfManyReads(t *testing.T) {
+	reads := 300 // That is three times the retry budget.
+	if everything() {
+		reads = 1000
+	}
 	for _, lasts := range []time.Duration{time.Millisecond, 12 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBalanced(t)
 			b.downFor(lasts)
 			var calls sync.WaitGroup
-			for range 1000 {
+			for range reads {
 				calls.Go(func() { assert.NoError(t, b.read(t.Context())) })
 			}
 			calls.Wait()
-			assert.Less(t, b.received("/v1/jobs"), 2000+100+12+1, "the failure and the success of each, and one budget in 12 s")
+			assert.Less(t, b.received("/v1/jobs"), 2*reads+100+12+1, "the failure and the success of each, and one budget in 12 s")
 		})
 	}
 }
@@ -125,14 +129,18 @@ func TestOutageOfManyReads(t *testing.T) {
 // TestFailureOfOthers has reads of a region without a leader, or of a path that a proxy refuses, 50 times a second. They do not multiply, and other requests are
 // neither delayed nor left without retries.
 func TestFailureOfOthers(t *testing.T) {
-	for _, row := range []struct {
+	rows := []struct {
 		failing *nomad.Request
 		fault   nomadtest.Fault
 	}{
 		{&nomad.Request{Path: "/v1/jobs", Query: url.Values{"region": {"us"}}}, nomadtest.Status(500, "rpc error: No cluster leader")},
 		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(429, "rate limited")},
 		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(503, "")},
-	} {
+	}
+	if !everything() {
+		rows = rows[:2] // These are another region and another kind of resource.
+	}
+	for _, row := range rows {
 		synctest.Test(t, func(t *testing.T) {
 			agent := nomadtest.New(t).Agent("server-1")
 			b := &balanced{Client: agent.Client(), agent: agent}
@@ -307,12 +315,15 @@ func withFullAgent(t *testing.T) (*nomadtest.Cluster, *nomad.Client) {
 // The attempts at the agent in use are never sent, because it is full. Those at the others fail, but
 // not as they do in an election.
 func TestFullAgentDoesNotBypassBudget(t *testing.T) {
-	for name, fault := range map[string]nomadtest.Fault{
-		"503 of a proxy": nomadtest.Status(503, ""),
+	faults := map[string]nomadtest.Fault{
 		"500 of a proxy": unmarked(500, lostLeader),
 		"503 of Nomad":   marked(503, ""),
-		"refused token":  marked(500, "ACL token not found"),
-	} {
+	}
+	if everything() {
+		faults["503 of a proxy"] = nomadtest.Status(503, "")
+		faults["refused token"] = marked(500, "ACL token not found")
+	}
+	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, client := withFullAgent(t)

@@ -45,9 +45,9 @@ func TestBusyAgentStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster, client := three(t)
 		fault := cluster.Agent("server-1").Inject(nomadtest.Delay(100*time.Millisecond), nomadtest.On("/v1/jobs"))
-		reads := 10_000
-		if testing.Short() {
-			reads = 2000
+		reads := 2000
+		if everything() {
+			reads = 10_000
 		}
 		var calls sync.WaitGroup
 		for range reads {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -106,11 +108,14 @@ func TestClientAgentHidesNoAnswerOfServers(t *testing.T) {
 		"one at each end":   {withHosts(4, 1, 2, 3, 5)},
 		"discovery":         {withHosts(4), nomad.WithDiscovery(0)},
 	}
-	for faultName, fault := range faults {
-		for callName, call := range calls {
+	for i, faultName := range slices.Sorted(maps.Keys(faults)) {
+		for j, callName := range slices.Sorted(maps.Keys(calls)) {
+			if !everything() && j != i%len(calls) {
+				continue // The sample has one call for each fault.
+			}
 			t.Run(faultName+"/"+callName, func(t *testing.T) {
 				for _, dead := range []string{"", "server-1", "server-3"} {
-					scenario := roleScenario{call: call, fault: fault, deadServer: dead}
+					scenario := roleScenario{call: calls[callName], fault: faults[faultName], deadServer: dead}
 					want := scenario.run(t, withHosts(1, 2, 3))
 					for name, setup := range setups {
 						assert.Equal(t, want, scenario.run(t, setup...), "%s, dead server: %q", name, dead)

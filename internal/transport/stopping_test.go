@@ -127,24 +127,26 @@ func TestStoppingAgent(t *testing.T) {
 		{"PUT", "/v1/var/a", 200, written, "null", 1},
 		{"DELETE", "/v1/var/a", 204, written, "", 1},
 	} {
-		requests := 0
-		client := testkit.NewClient(t, nomad.WithRetries(1), testkit.WithResponses(func(*http.Request) (int, http.Header, string) {
-			requests++
-			return row.status, row.header, row.body
-		}))
-		path, query, _ := strings.Cut(row.path, "?")
-		values, _ := url.ParseQuery(query)
-		var out any
-		_, err := client.Do(t.Context(), &nomad.Request{Method: row.method, Path: path, Query: values}, &out)
-		assert.ErrorIs(t, err, nomad.ErrUnavailable, row.path)
-		assert.Equal(t, row.requests, requests, row.path)
+		synctest.Test(t, func(t *testing.T) {
+			requests := 0
+			client := testkit.NewClient(t, nomad.WithRetries(1), testkit.WithResponses(func(*http.Request) (int, http.Header, string) {
+				requests++
+				return row.status, row.header, row.body
+			}))
+			path, query, _ := strings.Cut(row.path, "?")
+			values, _ := url.ParseQuery(query)
+			var out any
+			_, err := client.Do(t.Context(), &nomad.Request{Method: row.method, Path: path, Query: values}, &out)
+			assert.ErrorIs(t, err, nomad.ErrUnavailable, row.path)
+			assert.Equal(t, row.requests, requests, row.path)
 
-		req, reqErr := http.NewRequestWithContext(t.Context(), row.method, client.Address()+row.path, nil)
-		require.NoError(t, reqErr)
-		res, err := client.HTTPClient().Do(req)
-		if !assert.ErrorIs(t, err, nomad.ErrUnavailable, "HTTPClient: %s", row.path) {
-			res.Body.Close()
-		}
+			req, reqErr := http.NewRequestWithContext(t.Context(), row.method, client.Address()+row.path, nil)
+			require.NoError(t, reqErr)
+			res, err := client.HTTPClient().Do(req)
+			if !assert.ErrorIs(t, err, nomad.ErrUnavailable, "HTTPClient: %s", row.path) {
+				res.Body.Close()
+			}
+		})
 	}
 	for call, err := range map[string]func(*nomad.Client) error{
 		"Members": func(c *nomad.Client) error { _, err := c.Agent.Members(t.Context()); return err },
