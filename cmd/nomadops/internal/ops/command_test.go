@@ -199,7 +199,7 @@ func TestCommonFlags(t *testing.T) {
 	require.NoError(t, os.WriteFile("key", []byte(randomGossipKey()), 0o600))
 	require.NoError(t, os.WriteFile("token", []byte("stored"), 0o600))
 	isTried := map[string]bool{}
-	for _, row := range rows {
+	for i, row := range rows {
 		names := slices.Sorted(maps.Keys(flagEffects))
 		sub, _, _ := strings.Cut(row.line, " ")
 		if isTried[sub] {
@@ -207,7 +207,10 @@ func TestCommonFlags(t *testing.T) {
 			names = []string{"json", "region", "port", "https", "token"}
 		}
 		isTried[sub] = true
-		for _, name := range names {
+		for j, name := range names {
+			if !everything() && (i+j)%4 != 0 {
+				continue
+			}
 			t.Run(row.line+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					trial := &flagTrial{t: t, line: row.line}

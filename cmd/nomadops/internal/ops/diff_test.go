@@ -20,6 +20,7 @@ import (
 )
 
 func TestDiff(t *testing.T) {
+	t.Parallel()
 	got := runAs(t, "nomadops", "diff", "-demo")
 	assert.Equal(t, 1, got.code)
 	matches(t, got.out, `^server-3.global: does not respond: .*refused\nserver-5.global: isolated from the other servers; check its gossip key and port 4648\n5 of 6 servers compared, 1 setting differs\n\n`+
@@ -29,6 +30,7 @@ func TestDiff(t *testing.T) {
 
 // TestAddresses has two servers and a client that share an IP address.
 func TestAddresses(t *testing.T) {
+	t.Parallel()
 	cluster := nomadtest.New(t, nomadtest.Servers(2), nomadtest.ClientAgents(1))
 	got := run(t, cluster.Agent("server-1"), "diff")
 	assert.Equal(t, 1, got.code)
@@ -86,26 +88,28 @@ func TestTwoParties(t *testing.T) {
 // TestRegions has a healthy federation, whose regions are set up differently, and the names that status prints.
 func TestRegions(t *testing.T) {
 	t.Chdir(t.TempDir())
-	cluster := nomadtest.New(t, nomadtest.Debug(), nomadtest.Servers(2),
-		nomadtest.Servers(2, nomadtest.Region("eu"), nomadtest.Config("Server.RaftMultiplier", 5)))
-	addresses := addresses(cluster)
-	got := runAs(t, "nomadops", "diff", "-write", "state", "-address", addresses)
-	assert.Zero(t, got.code, got.out)
-	matches(t, got.out, `^the same view of the cluster from 4 servers\n4 of 4 servers compared, 0 settings differ$`)
-	got = runAs(t, "nomadops", "diff", "-write", "state", "-address", addresses)
-	assert.Equal(t, 2, got.code)
-	matches(t, got.log, `^nomadops: state already exists$`)
-	assert.Zero(t, runAs(t, "nomadops", "diff", "-only", "configuration", "-write", "state", "-f", "-address", addresses).code)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Debug(), nomadtest.Servers(2),
+			nomadtest.Servers(2, nomadtest.Region("eu"), nomadtest.Config("Server.RaftMultiplier", 5)))
+		addresses := addresses(cluster)
+		got := runAs(t, "nomadops", "diff", "-write", "state", "-address", addresses)
+		assert.Zero(t, got.code, got.out)
+		matches(t, got.out, `^the same view of the cluster from 4 servers\n4 of 4 servers compared, 0 settings differ$`)
+		got = runAs(t, "nomadops", "diff", "-write", "state", "-address", addresses)
+		assert.Equal(t, 2, got.code)
+		matches(t, got.log, `^nomadops: state already exists$`)
+		assert.Zero(t, runAs(t, "nomadops", "diff", "-only", "configuration", "-write", "state", "-f", "-address", addresses).code)
 
-	got = runAs(t, "nomadops", "diff", "-region", "eu", "-baseline", "state", "-address", addresses)
-	assert.Zero(t, got.code, got.out)
-	matches(t, got.out, `^2 of 2 servers compared, 0 settings differ$`)
-	assert.NotContains(t, got.out, "global")
-	got = runAs(t, "nomadops", "diff", "-region", "mars", "-address", addresses)
-	assert.Equal(t, result{2, "", "nomadops: unknown region \"mars\"; known regions: eu, global\n"}, got)
-	for _, name := range []string{"server-3", "server-3.eu", cluster.Agent("server-1").ServerID()} {
-		assert.Zero(t, run(t, cluster.Agent("server-1"), "profile", "-type", "heap", "-server-id", name).code, name)
-	}
+		got = runAs(t, "nomadops", "diff", "-region", "eu", "-baseline", "state", "-address", addresses)
+		assert.Zero(t, got.code, got.out)
+		matches(t, got.out, `^2 of 2 servers compared, 0 settings differ$`)
+		assert.NotContains(t, got.out, "global")
+		got = runAs(t, "nomadops", "diff", "-region", "mars", "-address", addresses)
+		assert.Equal(t, result{2, "", "nomadops: unknown region \"mars\"; known regions: eu, global\n"}, got)
+		for _, name := range []string{"server-3", "server-3.eu", cluster.Agent("server-1").ServerID()} {
+			assert.Zero(t, run(t, cluster.Agent("server-1"), "profile", "-type", "heap", "-server-id", name).code, name)
+		}
+	})
 }
 
 func TestRounds(t *testing.T) {
@@ -131,55 +135,61 @@ func stateCluster(t *testing.T) string {
 
 // TestVersions compares servers of different versions. What only one of them knows, or has by default, is no difference.
 func TestVersions(t *testing.T) {
-	const version = `(?m)^server-2.global +Version.Version +1.11.3 +1.8.4$`
-	path := filepath.Join(t.TempDir(), "state")
-	before := nomadtest.New(t, nomadtest.Servers(2), nomadtest.Version("1.8.4"), nomadtest.Expect(1))
-	assert.Zero(t, runAs(t, "nomadops", "diff", "-write", path, "-address", addresses(before)).code)
-	cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Version("1.8.4")),
-		nomadtest.Servers(1, nomadtest.Version("1.11.3"), nomadtest.Config("TLSConfig.Checksum", "its own")))
-	for _, args := range [][]string{{"diff"}, {"diff", "-baseline", path}} {
-		got := runAs(t, "nomadops", append(args, "-address", addresses(cluster))...)
-		assert.Equal(t, 1, got.code)
-		matches(t, got.out, `^2 of 2 servers compared, 1 setting differs$`, version)
-	}
-	cluster = nomadtest.New(t, nomadtest.Servers(1, nomadtest.Version("1.8.4")), nomadtest.Servers(1, nomadtest.Version("1.11.3"),
-		nomadtest.Config("Server.RaftMultiplier", 5), nomadtest.Config("Client.Meta", map[string]string{"rack": "1"}), nomadtest.Config("Client.Enabled", true)))
-	got := runAs(t, "nomadops", "diff", "-address", addresses(cluster))
-	matches(t, got.out, version, `^server-2.global +Server.RaftMultiplier +5 +\(not set\)$`, `^server-2.global +Client.Meta\[rack\] +1 +\(not set\)$`)
+	synctest.Test(t, func(t *testing.T) {
+		const version = `(?m)^server-2.global +Version.Version +1.11.3 +1.8.4$`
+		path := filepath.Join(t.TempDir(), "state")
+		before := nomadtest.New(t, nomadtest.Servers(2), nomadtest.Version("1.8.4"), nomadtest.Expect(1))
+		assert.Zero(t, runAs(t, "nomadops", "diff", "-write", path, "-address", addresses(before)).code)
+		cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Version("1.8.4")),
+			nomadtest.Servers(1, nomadtest.Version("1.11.3"), nomadtest.Config("TLSConfig.Checksum", "its own")))
+		for _, args := range [][]string{{"diff"}, {"diff", "-baseline", path}} {
+			got := runAs(t, "nomadops", append(args, "-address", addresses(cluster))...)
+			assert.Equal(t, 1, got.code)
+			matches(t, got.out, `^2 of 2 servers compared, 1 setting differs$`, version)
+		}
+		cluster = nomadtest.New(t, nomadtest.Servers(1, nomadtest.Version("1.8.4")), nomadtest.Servers(1, nomadtest.Version("1.11.3"),
+			nomadtest.Config("Server.RaftMultiplier", 5), nomadtest.Config("Client.Meta", map[string]string{"rack": "1"}), nomadtest.Config("Client.Enabled", true)))
+		got := runAs(t, "nomadops", "diff", "-address", addresses(cluster))
+		matches(t, got.out, version, `^server-2.global +Server.RaftMultiplier +5 +\(not set\)$`, `^server-2.global +Client.Meta\[rack\] +1 +\(not set\)$`)
+	})
 }
 
 // TestBaselineOfOtherTools reads a state as it was written, and as spreadsheets and Windows save it.
 func TestBaselineOfOtherTools(t *testing.T) {
-	addresses := stateCluster(t)
-	text, err := os.ReadFile("testdata/drift-state.json")
-	require.NoError(t, err)
-	number, boolean := regexp.MustCompile(`: (\d+)(,?\n)`), regexp.MustCompile(`: (true|false)(,?\n)`)
-	path := filepath.Join(t.TempDir(), "state.json")
-	forms := map[string][]byte{
-		"as written":      text,
-		"numbers as text": number.ReplaceAll(text, []byte(`: "$1"$2`)), "fractions": number.ReplaceAll(text, []byte(`: $1.0$2`)),
-		"exponents": number.ReplaceAll(text, []byte(`: ${1}E+0$2`)), "flags as text": boolean.ReplaceAllFunc(text, func(b []byte) []byte {
-			return []byte(strings.NewReplacer("true", `"TRUE"`, "false", `"FALSE"`).Replace(string(b)))
-		}),
-	}
-	maps.Copy(forms, windowsEncodings(t, strings.ReplaceAll(string(text), "\n", "\r\n")))
-	for name, changed := range forms {
-		require.NoError(t, os.WriteFile(path, changed, 0o600))
+	synctest.Test(t, func(t *testing.T) {
+		addresses := stateCluster(t)
+		text, err := os.ReadFile("testdata/drift-state.json")
+		require.NoError(t, err)
+		number, boolean := regexp.MustCompile(`: (\d+)(,?\n)`), regexp.MustCompile(`: (true|false)(,?\n)`)
+		path := filepath.Join(t.TempDir(), "state.json")
+		forms := map[string][]byte{
+			"as written":      text,
+			"numbers as text": number.ReplaceAll(text, []byte(`: "$1"$2`)), "fractions": number.ReplaceAll(text, []byte(`: $1.0$2`)),
+			"exponents": number.ReplaceAll(text, []byte(`: ${1}E+0$2`)), "flags as text": boolean.ReplaceAllFunc(text, func(b []byte) []byte {
+				return []byte(strings.NewReplacer("true", `"TRUE"`, "false", `"FALSE"`).Replace(string(b)))
+			}),
+		}
+		maps.Copy(forms, windowsEncodings(t, strings.ReplaceAll(string(text), "\n", "\r\n")))
+		for name, changed := range forms {
+			require.NoError(t, os.WriteFile(path, changed, 0o600))
+			got := runAs(t, "nomadops", "diff", "-only", "configuration", "-baseline", path, "-address", addresses)
+			assert.Zero(t, got.code, "%s: %s%s", name, got.out, got.log)
+			matches(t, got.out, `^2 of 2 servers compared, 0 settings differ$`)
+		}
+		require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(string(text), `"RaftMultiplier": 5`, `"RaftMultiplier": 7`)), 0o600))
 		got := runAs(t, "nomadops", "diff", "-only", "configuration", "-baseline", path, "-address", addresses)
-		assert.Zero(t, got.code, "%s: %s%s", name, got.out, got.log)
-		matches(t, got.out, `^2 of 2 servers compared, 0 settings differ$`)
-	}
-	require.NoError(t, os.WriteFile(path, []byte(strings.ReplaceAll(string(text), `"RaftMultiplier": 5`, `"RaftMultiplier": 7`)), 0o600))
-	got := runAs(t, "nomadops", "diff", "-only", "configuration", "-baseline", path, "-address", addresses)
-	assert.Equal(t, 1, got.code)
-	matches(t, got.out, `^SERVER +SETTING +VALUE  BEFORE\nserver-2.global  Server.RaftMultiplier  5      7$`)
+		assert.Equal(t, 1, got.code)
+		matches(t, got.out, `^SERVER +SETTING +VALUE  BEFORE\nserver-2.global  Server.RaftMultiplier  5      7$`)
+	})
 }
 
 // TestViewsHaveNoBaseline does not take servers whose configurations are not compared for gone.
 func TestViewsHaveNoBaseline(t *testing.T) {
-	got := runAs(t, "nomadops", "diff", "-only", "views", "-baseline", "testdata/drift-state.json", "-address", stateCluster(t))
-	assert.Zero(t, got.code, got.log)
-	assert.NotContains(t, got.out, "gone")
+	synctest.Test(t, func(t *testing.T) {
+		got := runAs(t, "nomadops", "diff", "-only", "views", "-baseline", "testdata/drift-state.json", "-address", stateCluster(t))
+		assert.Zero(t, got.code, got.log)
+		assert.NotContains(t, got.out, "gone")
+	})
 }
 
 func TestBaseline(t *testing.T) {

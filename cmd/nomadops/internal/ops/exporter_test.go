@@ -40,6 +40,7 @@ func has(t *testing.T, page string, want map[string]float64) {
 }
 
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	got := runAs(t, "nomadops", "exporter", "-demo", "-once")
 	assert.Zero(t, got.code, got.log)
 	has(t, got.out, map[string]float64{
@@ -90,10 +91,12 @@ func TestOtherRegions(t *testing.T) {
 
 // TestServersThatCannotBeAsked names one of three servers that share an IP address. The others are not reported as down.
 func TestServersThatCannotBeAsked(t *testing.T) {
-	got := run(t, nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1"), "exporter", "-once")
-	has(t, got.out, map[string]float64{
-		`nomad_server_up{region="global",server="server-1.global"}`: 1, `nomad_server_up{region="global",server="server-2.global"}`: -1,
-		`nomad_exporter_errors_total{part="server"}`: 2,
+	synctest.Test(t, func(t *testing.T) {
+		got := run(t, nomadtest.New(t, nomadtest.Servers(3)).Agent("server-1"), "exporter", "-once")
+		has(t, got.out, map[string]float64{
+			`nomad_server_up{region="global",server="server-1.global"}`: 1, `nomad_server_up{region="global",server="server-2.global"}`: -1,
+			`nomad_exporter_errors_total{part="server"}`: 2,
+		})
 	})
 }
 
@@ -140,6 +143,7 @@ func TestSilentMajority(t *testing.T) {
 
 // TestScrapes serves the metrics through outages. Scrapes share a survey, and a failure is logged once.
 func TestScrapes(t *testing.T) {
+	t.Parallel()
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	ctx, interrupt := context.WithCancel(t.Context())
 	var log buffer
@@ -201,8 +205,12 @@ func TestAlerts(t *testing.T) {
 	if _, err := exec.LookPath("promtool"); err != nil || testing.Short() {
 		t.Skip("promtool is not installed, or the test is to be short")
 	}
-	out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules",
-		"../../alerts_test.yml", "../../alerts_slow_test.yml", "../../dashboard_test.yml").CombinedOutput()
+	t.Parallel()
+	args := []string{"test", "rules", "../../alerts_test.yml", "../../dashboard_test.yml"}
+	if everything() {
+		args = append(args, "../../alerts_slow_test.yml")
+	}
+	out, err := exec.CommandContext(t.Context(), "promtool", args...).CombinedOutput()
 	assert.NoError(t, err, string(out))
 }
 

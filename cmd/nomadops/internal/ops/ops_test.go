@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"flag"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
@@ -32,9 +34,19 @@ func TestMain(m *testing.M) {
 		Main()
 	}
 	testkit.ClearEnvironment()
-	time.Local = time.UTC // nomadops prints local times
+	time.Local = time.UTC           // nomadops prints local times
+	flag.Set("test.parallel", "16") // The parallel tests mostly wait. The flag -parallel overrides this.
+
+	// Each bundle has heap profiles of this process, which take long to write if they have many samples.
+	runtime.MemProfileRate = 64 << 20
+	// The heap is small, so with the default setting the garbage collector would run all the time.
+	debug.SetGCPercent(400)
+	debug.SetMemoryLimit(512 << 20)
 	goleak.VerifyTestMain(m)
 }
+
+// everything reports whether long tests run all their cases, instead of a sample.
+func everything() bool { return os.Getenv("NOMAD_TEST_ALL") != "" }
 
 // buffer is a buffer that a test can read while the program writes it.
 type buffer struct {
@@ -360,13 +372,25 @@ func TestPipeClosedBetweenWrites(t *testing.T) {
 	assert.Zero(t, Run(t.Context(), args, writer, &log), log.String())
 }
 
-// commandLines test the usage errors and -demo of the subcommands. They run in this order in one
-// folder, so a line can use the files of earlier lines.
-var commandLines = []struct {
+type commandLine struct {
 	args     string
 	code     int
 	out, log string // regular expressions
-}{
+}
+
+// group names the lines that must run one after the other. All lines that make or read a profile
+// are in one group, because a process can record only one CPU profile at a time.
+func (c commandLine) group() string {
+	subcommand := strings.Fields(c.args)[0]
+	if subcommand == "bundle" || strings.Contains(c.args, ".pprof") {
+		return "profile"
+	}
+	return subcommand
+}
+
+// commandLines test the usage errors and -demo of the subcommands. The lines of a subcommand run
+// in this order in one folder, so a line can use the files of earlier lines.
+var commandLines = []commandLine{
 	{"status -demo", 1, `^server-1\.global +127\.0\.0\.1:\d+ +alive +true +2\.0\.5 +dc1 +global`, "^nomadops: -demo: using a simulated cluster$"},
 	{"status -demo -json -status alive", 1, `"name":"server-2.global".*"leader":false`, "^nomadops: server-3.global failed$"},
 	{"status -demo -status left", 1, "", "^nomadops: no matching server was found$"},
@@ -447,13 +471,22 @@ func TestCommandLines(t *testing.T) {
 		t.Skip("it runs each subcommand once more, in real time")
 	}
 	t.Chdir(t.TempDir())
-	for _, r := range commandLines {
-		t.Run(r.args, func(t *testing.T) {
-			got := runAs(t, "nomadops", strings.Fields(r.args)...)
-			assert.Equal(t, r.code, got.code, got.log)
-			matches(t, got.out, r.out)
-			matches(t, got.log, r.log)
-			assert.NotRegexp(t, `nomad: \w+: nomad:`, got.log)
+	groups := map[string][]commandLine{}
+	for _, line := range commandLines {
+		groups[line.group()] = append(groups[line.group()], line)
+	}
+	for name, lines := range groups {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for _, r := range lines {
+				t.Run(r.args, func(t *testing.T) {
+					got := runAs(t, "nomadops", strings.Fields(r.args)...)
+					assert.Equal(t, r.code, got.code, got.log)
+					matches(t, got.out, r.out)
+					matches(t, got.log, r.log)
+					assert.NotRegexp(t, `nomad: \w+: nomad:`, got.log)
+				})
+			}
 		})
 	}
 }

@@ -19,6 +19,7 @@ import (
 )
 
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	matches(t, runAs(t, "nomadops", "status", "-h").out, `exit\s+code\s+1\s+as\s+a\s+warning`, `-self -quiet \|\| exit 2$`)
 	got := runAs(t, "nomadops", "status", "-demo")
 	assert.Equal(t, 1, got.code)
@@ -114,33 +115,37 @@ func TestStatusFlagLimitsOnlyTheTable(t *testing.T) {
 
 // TestQuiet prints only what is wrong.
 func TestQuiet(t *testing.T) {
-	cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
-	agent := cluster.Agent("server-1")
-	assert.Equal(t, result{}, run(t, agent, "status", "-quiet"))
-	assert.Equal(t, result{}, run(t, agent, "status", "-quiet", "-self"))
-	cluster.Agent("server-2").Stop()
-	cluster.Agent("server-3").Stop()
-	assert.Equal(t, result{1, "global: NO LEADER; 1 of 3 servers alive according to gossip, which can lag by 40 s\n  server-2.global, server-3.global failed\n", ""}, run(t, agent, "status", "-quiet"))
-	assert.Equal(t, result{1, "unhealthy: server: No cluster leader\n", ""}, run(t, agent, "status", "-quiet", "-self"))
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.Servers(1, nomadtest.Region("eu")))
+		agent := cluster.Agent("server-1")
+		assert.Equal(t, result{}, run(t, agent, "status", "-quiet"))
+		assert.Equal(t, result{}, run(t, agent, "status", "-quiet", "-self"))
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Stop()
+		assert.Equal(t, result{1, "global: NO LEADER; 1 of 3 servers alive according to gossip, which can lag by 40 s\n  server-2.global, server-3.global failed\n", ""}, run(t, agent, "status", "-quiet"))
+		assert.Equal(t, result{1, "unhealthy: server: No cluster leader\n", ""}, run(t, agent, "status", "-quiet", "-self"))
+	})
 }
 
 // TestTerminal has long names. Lines are as long as a terminal is wide, and longer in a pipe.
 func TestTerminal(t *testing.T) {
-	long := strings.Repeat("long-", 20)
-	cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("\x1b[31m"+long), nomadtest.Datacenter(long)), nomadtest.Servers(2))
-	cluster.Agent("server-2").Stop()
-	args := []string{"status", "-address", cluster.Agents()[0].URL()}
-	got := runAs(t, "nomadops", args...)
-	assert.NotContains(t, got.out, "\x1b")
-	assert.NotContains(t, got.out, "…", "the whole width in a pipe")
-	terminal := &buffer{width: 80}
-	assert.Equal(t, 1, Run(t.Context(), args, terminal, io.Discard))
-	matches(t, terminal.String(), `^  server-2.global failed$`, `^server-2.global +127.0.0.1:\d+ +failed`)
-	_, table, _ := strings.Cut(terminal.String(), "\n\n")
-	matches(t, table, `^NAME +ADDRESS +STATUS +LEADER +BUILD +VOTER`)
-	for line := range strings.Lines(table) {
-		assert.LessOrEqual(t, len([]rune(line)), 81, line)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		long := strings.Repeat("long-", 20)
+		cluster := nomadtest.New(t, nomadtest.Servers(1, nomadtest.Names("\x1b[31m"+long), nomadtest.Datacenter(long)), nomadtest.Servers(2))
+		cluster.Agent("server-2").Stop()
+		args := []string{"status", "-address", cluster.Agents()[0].URL()}
+		got := runAs(t, "nomadops", args...)
+		assert.NotContains(t, got.out, "\x1b")
+		assert.NotContains(t, got.out, "…", "the whole width in a pipe")
+		terminal := &buffer{width: 80}
+		assert.Equal(t, 1, Run(t.Context(), args, terminal, io.Discard))
+		matches(t, terminal.String(), `^  server-2.global failed$`, `^server-2.global +127.0.0.1:\d+ +failed`)
+		_, table, _ := strings.Cut(terminal.String(), "\n\n")
+		matches(t, table, `^NAME +ADDRESS +STATUS +LEADER +BUILD +VOTER`)
+		for line := range strings.Lines(table) {
+			assert.LessOrEqual(t, len([]rune(line)), 81, line)
+		}
+	})
 }
 
 // TestHealthIsThatOfTheAgent checks that -self reports no other region's leader, whatever NOMAD_REGION is.
