@@ -43,6 +43,7 @@ func exchange(t *testing.T, method, url, header, value string) (status, contentT
 
 // TestTokens sends each kind of token to agents with ACLs and compares the responses with those of real agents.
 func TestTokens(t *testing.T) {
+	t.Parallel()
 	table, err := os.ReadFile("testdata/acl-2.0.5.txt")
 	require.NoError(t, err)
 	cluster := start(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.ACLs())
@@ -118,7 +119,8 @@ func TestSocket(t *testing.T) {
 		assert.Empty(t, cluster.Agent("server-1").SocketPath(), "only agents in client mode have a socket")
 		path := cluster.Agent("client-1").SocketPath()
 		send := func(token string) error {
-			client, err := nomad.NewClient(nomad.WithAddress("unix://"+path), nomad.WithToken(token))
+			// The socket's response to an invalid token looks temporary, so a Client would retry it.
+			client, err := nomad.NewClient(nomad.WithAddress("unix://"+path), nomad.WithToken(token), nomad.WithRetries(0))
 			require.NoError(t, err)
 			defer client.Close()
 			_, err = client.Agent.Servers(t.Context())

@@ -28,9 +28,9 @@ var sequenceSeeds = flag.Int("seeds", 0, "the number of seeds for TestSequences;
 // the same state. To repeat seed 1234, use -seeds 1235 -run TestSequences/^1234$.
 func TestSequences(t *testing.T) {
 	t.Parallel()
-	seeds := 60
-	if testing.Short() {
-		seeds = 15
+	seeds := 15
+	if everything() {
+		seeds = 60
 	}
 	if *sequenceSeeds > 0 {
 		seeds = *sequenceSeeds

@@ -116,7 +116,7 @@ func ExampleWaitUntilSafeToStop() {
 		waitUntilSafe()
 		fmt.Println("restart", name)
 		cluster.Agent(name).Stop()
-		time.AfterFunc(500*time.Millisecond, cluster.Agent(name).Start)
+		cluster.Agent(name).Start()
 	}
 	waitUntilSafe() // The last server has to come back too.
 	fmt.Println("all servers are healthy")

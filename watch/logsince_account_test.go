@@ -1,11 +1,13 @@
 package watch_test
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -20,7 +22,7 @@ import (
 	"github.com/nomad-go/nomad/watch"
 )
 
-var accounts = flag.Int("accounts", 30, "how many random stories TestLogSinceAccount has")
+var accounts = flag.Int("accounts", 0, "how many random stories TestLogSinceAccount has (default 4, or 30 with NOMAD_TEST_ALL)")
 
 // teller is an agent that writes numbered entries. Those of level debug have no number, and are not in its log file.
 type teller struct {
@@ -161,8 +163,12 @@ func (a *teller) live(random *rand.Rand) {
 // TestLogSinceAccount follows agents through random trouble, and compares what they wrote with what was returned. For each entry that is
 // missing, Synced must have said so.
 func TestLogSinceAccount(t *testing.T) {
+	stories := 4
+	if os.Getenv("NOMAD_TEST_ALL") != "" {
+		stories = 30
+	}
 	total, twice, signs := 0, 0, map[string]int{}
-	for seed := range *accounts {
+	for seed := range cmp.Or(*accounts, stories) {
 		synctest.Test(t, func(t *testing.T) {
 			a := &teller{random: rand.New(rand.NewPCG(uint64(seed), 0)), unsent: map[*http.Request][]string{}}
 			agent := nomadtest.New(t, nomadtest.LogFile()).Agent("server-1")

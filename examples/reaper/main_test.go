@@ -6,6 +6,7 @@ import (
 	"flag"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -77,10 +78,11 @@ func TestReaper(t *testing.T) {
 func TestRandomFailures(t *testing.T) {
 	defer func(usual time.Duration) { *interval = usual }(*interval)
 	*interval = time.Minute
-	for seed := range uint64(5) {
-		if testing.Short() && seed > 0 {
-			return
-		}
+	seeds := uint64(1)
+	if os.Getenv("NOMAD_TEST_ALL") != "" {
+		seeds = 5
+	}
+	for seed := range seeds {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			cluster := nomadtest.New(t, nomadtest.Servers(5))
