@@ -67,7 +67,7 @@ func portOf(agent *nomadtest.Agent) string {
 }
 
 func TestAdviceWithoutTLSName(t *testing.T) {
-	for _, c := range []struct{ agent, line string }{
+	for i, c := range []struct{ agent, line string }{
 		{"server-1", "status"},
 		{"server-1", "status -wait 0"},
 		{"client-1", "watch"},
@@ -77,6 +77,9 @@ func TestAdviceWithoutTLSName(t *testing.T) {
 		{"client-1", "bundle -o - -duration 0 -pprof-duration 0"},
 		{"client-1", "exporter -once"},
 	} {
+		if !everything() && i%3 != 1 {
+			continue
+		}
 		t.Run(c.line, func(t *testing.T) {
 			for _, names := range [][]string{{"server.global.nomad"}, {"server.global.nomad", "host.example"}} {
 				synctest.Test(t, func(t *testing.T) {

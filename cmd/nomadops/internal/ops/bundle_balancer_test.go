@@ -27,7 +27,7 @@ func TestBundleKeepsOnlyTheServersOwnFiles(t *testing.T) {
 		"monitor_export.log": "/v1/agent/monitor/export",
 		"none":               "",
 	}
-	for wrongFile, endpoint := range endpoints {
+	for wrongFile, endpoint := range sample(endpoints) {
 		t.Run(wrongFile, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.LogFile(), nomadtest.Debug())

@@ -53,7 +53,7 @@ func repeatTo(kib int, word string) string {
 // assertBundledJournals checks that the bundle of each journal has no HIDDEN, and every SHOWN.
 func assertBundledJournals(t *testing.T, journals map[string]string) {
 	t.Helper()
-	for name, journal := range journals {
+	for name, journal := range sample(journals) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -47,6 +49,17 @@ func TestMain(m *testing.M) {
 
 // everything reports whether long tests run all their cases, instead of a sample.
 func everything() bool { return os.Getenv("NOMAD_TEST_ALL") != "" }
+
+// sample returns every third case in the order of their names, or all cases if everything is true.
+func sample[V any](cases map[string]V) map[string]V {
+	chosen := map[string]V{}
+	for i, name := range slices.Sorted(maps.Keys(cases)) {
+		if everything() || i%3 == 0 {
+			chosen[name] = cases[name]
+		}
+	}
+	return chosen
+}
 
 // buffer is a buffer that a test can read while the program writes it.
 type buffer struct {
