@@ -43,7 +43,6 @@ func exchange(t *testing.T, method, url, header, value string) (status, contentT
 
 // TestTokens sends each kind of token to agents with ACLs and compares the responses with those of real agents.
 func TestTokens(t *testing.T) {
-	t.Parallel()
 	table, err := os.ReadFile("testdata/acl-2.0.5.txt")
 	require.NoError(t, err)
 	cluster := start(t, nomadtest.Servers(1), nomadtest.ClientAgents(1), nomadtest.ACLs())
