@@ -155,7 +155,7 @@ func TestFoldersOfAuthorities(t *testing.T) {
 	_, err = testkit.NewClient(t, nomad.FromEnvironment(), nomad.WithAddress(address)).Agent.Servers(t.Context())
 	assert.NoError(t, err)
 	t.Setenv("NOMAD_CACERT", testkit.NewPKI(t).CAFile)
-	_, err = testkit.NewClient(t, nomad.FromEnvironment(), nomad.WithAddress(address)).Agent.Servers(t.Context())
+	_, err = testkit.NewClient(t, nomad.FromEnvironment(), nomad.WithAddress(address), nomad.WithRetries(0)).Agent.Servers(t.Context())
 	assert.ErrorContains(t, err, "signed by unknown authority")
 }
 

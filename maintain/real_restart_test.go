@@ -134,7 +134,7 @@ func TestSlowRestartThroughHAProxy(t *testing.T) {
 	for _, mode := range []string{"tcp", "http"} {
 		t.Run(mode, func(t *testing.T) {
 			c := startRealWith(t, realcluster.Options{}, mode == "tcp")
-			address := net.JoinHostPort(c.IP(200), "27210")
+			address := net.JoinHostPort(c.IP(200), "7210")
 			config := fmt.Sprintf("listen nomad\n mode %s\n bind %s\n timeout connect 2s\n timeout client 1m\n timeout server 1m\n", mode, address)
 			for _, server := range c.Servers() {
 				config += fmt.Sprintf(" server %s %s:%d check\n", server.Name, server.IP, realcluster.HTTPPort)

@@ -24,7 +24,7 @@ import (
 )
 
 // The tests in this file need a binary of Nomad in NOMAD_BIN. Those whose names begin with TestSlow
-// take several minutes, so .ci/run leaves them out.
+// take several minutes, so only ".ci/run slow" runs them.
 
 const (
 	gossipKey      = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/netip"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -85,6 +87,9 @@ func TestJoin(t *testing.T) {
 
 // TestJoinGivesUpOnlyForKey has messages about a wrong gossip key, and host names that resemble them.
 func TestJoinGivesUpOnlyForKey(t *testing.T) {
+	usual := reach.LookupHost
+	t.Cleanup(func() { reach.LookupHost = usual })
+	reach.LookupHost = func(context.Context, string) ([]netip.Addr, error) { return nil, errors.New("no such host") }
 	for _, test := range []struct {
 		host, message string
 		isWrongKey    bool
