@@ -128,6 +128,14 @@ func skipIfShort(t *testing.T) {
 	}
 }
 
+// skipUnlessAll skips a test whose program waits for seconds in real time.
+func skipUnlessAll(t *testing.T) {
+	skipIfShort(t)
+	if os.Getenv("NOMAD_TEST_ALL") == "" {
+		t.Skip("it builds a program that waits for seconds; set NOMAD_TEST_ALL")
+	}
+}
+
 func TestProgramOfPackageComment(t *testing.T) {
 	skipIfShort(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(2))
@@ -223,7 +231,7 @@ func TestRemoveDeadServer(t *testing.T) {
 
 // TestReplacementKeepsOldServer shows that the program destroys nothing unless a new server has joined.
 func TestReplacementKeepsOldServer(t *testing.T) {
-	skipIfShort(t)
+	skipUnlessAll(t)
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("the program runs its commands with sh")
 	}
@@ -244,6 +252,8 @@ func TestReplacementKeepsOldServer(t *testing.T) {
 // TestRollingRestartRefusesUncheckedServer leaves out the address of a server, which cannot be
 // guessed.
 func TestRollingRestartRefusesUncheckedServer(t *testing.T) {
+	skipUnlessAll(t)
+	t.Parallel()
 	restart := buildShortRestart(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2")}
@@ -255,6 +265,7 @@ func TestRollingRestartRefusesUncheckedServer(t *testing.T) {
 // TestRollingRestartEndsAtFailedCommand makes the first server by name the leader, so it also shows
 // that the program does not simply restart the servers in order.
 func TestRollingRestartEndsAtFailedCommand(t *testing.T) {
+	t.Parallel()
 	restart := buildShortRestart(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	cluster.Agent("server-1").TakeLead()

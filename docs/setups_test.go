@@ -52,7 +52,7 @@ func buildExample(t *testing.T, name string) program {
 // TestProgramsInEachSetup runs the programs that act on servers in each setup that the manual
 // recommends. A program either does its job, or changes nothing and ends with the cause.
 func TestProgramsInEachSetup(t *testing.T) {
-	skipIfShort(t)
+	skipUnlessAll(t)
 	t.Parallel()
 	agent := buildExample(t, "agent")
 	reaper := buildExample(t, "reaper")

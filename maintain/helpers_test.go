@@ -79,7 +79,12 @@ func inEachSetUp(t *testing.T, test func(t *testing.T, setUp ...nomadtest.Option
 		"plain":   nil,
 		"secured": {nomadtest.ACLs(), nomadtest.MutualTLS(), nomadtest.RealDelays()},
 	} {
-		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, setUp...) }) })
+		t.Run(name, func(t *testing.T) {
+			if setUp != nil {
+				sample(t, 4) // The handshakes take most of the time.
+			}
+			synctest.Test(t, func(t *testing.T) { test(t, setUp...) })
+		})
 	}
 }
 

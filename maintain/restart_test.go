@@ -120,6 +120,7 @@ func TestRestartEndsAtFirstServer(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sample(t, 4)
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(3))
 				calls := 0

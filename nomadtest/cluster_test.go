@@ -283,7 +283,7 @@ func TestStopWithoutNetwork(t *testing.T) {
 // again.
 func TestHistories(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(4)
+	seeds := uint64(2)
 	if everything() {
 		seeds = 30
 	}

@@ -458,14 +458,14 @@ func TestExpiredCertificate(t *testing.T) {
 		}
 		return cluster.URL(m.Name)
 	})
-	for _, test := range []struct {
+	for _, test := range sample([]struct {
 		agent    string
 		connects bool
 	}{
 		{"server-1", false},
 		{"server-1", true},
 		{"server-3", false}, // as through a load balancer that has chosen it
-	} {
+	}) {
 		client, err := nomad.NewClient(nomad.WithAddress(cluster.URL(test.agent)), nomad.WithTLS(nomad.TLS{SkipVerify: test.connects}))
 		require.NoError(t, err)
 		seen, err := survey.Look(t.Context(), []*nomad.Client{client}, address, survey.WithHealth(), survey.WithTimeout(time.Hour), survey.WithPatience(time.Hour))

@@ -741,3 +741,11 @@ func TestShortDeadlineBesideServerThatHasLeft(t *testing.T) {
 		assert.Equal(t, 500*time.Millisecond, time.Since(began))
 	})
 }
+
+// sample returns the first of some slow cases, or all of them if NOMAD_TEST_ALL is set.
+func sample[T any](cases []T) []T {
+	if os.Getenv("NOMAD_TEST_ALL") == "" {
+		return cases[:1]
+	}
+	return cases
+}

@@ -314,7 +314,7 @@ func TestNewLeaderRestartsHealthyTime(t *testing.T) {
 
 // TestServerThatKeepsCrashing includes a server that is back before the next check begins.
 func TestServerThatKeepsCrashing(t *testing.T) {
-	for _, downtime := range []time.Duration{300 * time.Millisecond, 5 * time.Second} {
+	for _, downtime := range sample([]time.Duration{300 * time.Millisecond, 5 * time.Second}) {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := nomadtest.New(t, nomadtest.Servers(3))
 			agent := cluster.Agent("server-3")

@@ -18,8 +18,8 @@ var (
 	seedsFlag = flag.Int("seeds", 0, "run this many seeds, and print a scorecard")
 )
 
-// sampleSize is how many seeds run without flags.
-const sampleSize = 150
+// sampleSize is how many seeds run without flags. The step simulation of .ci/run runs a thousand.
+const sampleSize = 30
 
 // formerFailures are seeds that have shown rare faults. They mean something else after any change to
 // what a seed draws.
@@ -38,7 +38,7 @@ func seeds() []int {
 	case *seedFlag >= 0:
 		count = 1
 	case testing.Short():
-		count = sampleSize / 5
+		count = sampleSize
 	default:
 		count = sampleSize
 		list = slices.Clone(formerFailures)

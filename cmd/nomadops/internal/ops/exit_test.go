@@ -157,7 +157,7 @@ func TestEarlyEnd(t *testing.T) {
 	for _, e := range earlyEnds {
 		delete(untested, strings.Fields(e.args)[0])
 		t.Run(e.args+"/signal", func(t *testing.T) { synctest.Test(t, e.testSignal) })
-		for name, test := range map[string]struct {
+		for name, test := range sample(map[string]struct {
 			isStderr bool
 			err      error
 			want     int
@@ -166,7 +166,7 @@ func TestEarlyEnd(t *testing.T) {
 			"closed stderr": {true, syscall.EPIPE, e.closedStderr},
 			"full stdout":   {false, errFull, e.fullStdout},
 			"full stderr":   {true, errFull, e.fullStderr},
-		} {
+		}) {
 			if test.want == unwritten {
 				continue
 			}

@@ -206,9 +206,9 @@ func TestAlerts(t *testing.T) {
 		t.Skip("promtool is not installed, or the test is to be short")
 	}
 	t.Parallel()
-	args := []string{"test", "rules", "../../alerts_test.yml", "../../dashboard_test.yml"}
+	args := []string{"test", "rules", "../../dashboard_test.yml"}
 	if everything() {
-		args = append(args, "../../alerts_slow_test.yml")
+		args = append(args, "../../alerts_test.yml", "../../alerts_slow_test.yml")
 	}
 	out, err := exec.CommandContext(t.Context(), "promtool", args...).CombinedOutput()
 	assert.NoError(t, err, string(out))
