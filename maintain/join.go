@@ -60,9 +60,9 @@ import (
 // reported after the join, and so is a dead member's address if the Client lists only the new server. An
 // empty server that has joined another cluster without a quorum goes unnoticed.
 //
-// If the Client's servers have a leader and refuse the token, Join adds no server
-// ([nomad.ErrPermissionDenied]). If the Client lists only the new server, that one makes the join all the
-// same, and names and IDs are not compared.
+// If the Client's servers have a leader and refuse the token, Join adds no server to a region that they
+// know ([nomad.ErrPermissionDenied]), except with WithUncheckedJoins. If the Client lists only the new
+// server, that one makes the join all the same, and names and IDs are not compared.
 //
 // A server with the name of a removed one is listed as leaving until it makes a join itself. If it
 // refuses that, as an empty one does from Nomad 2.1 on, Join calls [nomad.Agent.ForceLeave] for it. The

@@ -94,8 +94,9 @@ func (f *facts) ownJoins() []step {
 		}
 	}
 	// On a machine with several servers, nothing tells which target is a listed server without a name.
+	// One at a vacant address may be meant for another cluster, and is joined only as a target.
 	for _, a := range f.namelessListed() {
-		if !f.mayBeAtMembersAddress(a) && f.whyNotMeet(a) == nil {
+		if !a.isVacant && !f.mayBeAtMembersAddress(a) && f.whyNotMeet(a) == nil {
 			add(a, a.address, "")
 		}
 	}

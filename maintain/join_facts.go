@@ -77,6 +77,7 @@ type answer struct {
 	// The remaining fields matter only for the Client's addresses.
 	ips      []netip.Addr
 	isRecord bool      // isRecord is set for one of several DNS records of a name.
+	isVacant bool      // isVacant is set for a first address whose place a discovered server has taken.
 	isSilent bool      // isSilent is set if nothing has responded there during the whole call.
 	seen     []*answer // seen has the members, the peers or the error of each server that a probe found.
 	behind   []*server // behind has a server for each name in seen.

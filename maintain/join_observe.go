@@ -65,7 +65,7 @@ func (o *observer) askClientsAgents(ctx context.Context, f *facts) error {
 		addresses = append(addresses, vacant) // Its server may have been rebuilt, and must then be joined.
 	}
 	listed := make([][]*answer, len(addresses))
-	wait.Concurrently(len(addresses), survey.DefaultConcurrency, func(i int) { listed[i] = o.askListed(ctx, addresses[i]) })
+	wait.Concurrently(len(addresses), survey.DefaultConcurrency, func(i int) { listed[i] = o.askListed(ctx, addresses[i], i == counted) })
 	f.listed = slices.Concat(listed...)
 	for _, records := range listed[:counted] {
 		if slices.ContainsFunc(records, (*answer).mayBeServer) {
@@ -93,18 +93,20 @@ func isTokenRefused(a *answer) bool {
 
 // askListed asks an address of the Client. If its host has several DNS records, each can be another
 // server, so it asks each of them, at first without credentials, and the name itself only if none answers.
-func (o *observer) askListed(ctx context.Context, address string) []*answer {
+// A vacant address gets no credentials, because it may have been given to another cluster's machine.
+func (o *observer) askListed(ctx context.Context, address string, isVacant bool) []*answer {
 	ask := func(at string, ips ...netip.Addr) *answer {
 		return o.once(at, func(known *memory) *answer {
 			// An IP address may take another way than its name, such as through HTTP_PROXY.
-			opts := askOptions{patience: o.settings.Timeout, isListed: true, isAnonymous: at != address}
+			opts := askOptions{patience: o.settings.Timeout, isListed: true, isAnonymous: isVacant || at != address}
 			a := o.ask(ctx, at, known, opts)
-			if opts.isAnonymous && a.err == nil {
+			if opts.isAnonymous && !isVacant && a.err == nil {
 				opts.isAnonymous = false
 				a = o.ask(ctx, at, known, opts)
 			}
 			a.ips = ips
 			a.isRecord = at != address
+			a.isVacant = isVacant
 			return a
 		})
 	}

@@ -15,7 +15,10 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-const balancerIP = "10.0.0.200"
+const (
+	balancerIP = "10.0.0.200"
+	firstName  = "localhost" // firstName is a name of 10.0.0.1 that needs no name server.
+)
 
 // A network gives each agent an IP address of its own and Nomad's default ports, so that discovery and the guessed
 // addresses work as they do on real machines. It calls the agents directly, and opens no connection.
@@ -72,7 +75,7 @@ func (n *network) at(ip string) *nomadtest.Agent {
 }
 
 func (n *network) RoundTrip(r *http.Request) (*http.Response, error) {
-	a := n.at(r.URL.Hostname())
+	a := n.at(strings.Replace(r.URL.Hostname(), firstName, "10.0.0.1", 1))
 	if a == nil && n.hangs {
 		select {
 		case <-r.Context().Done():

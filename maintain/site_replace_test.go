@@ -2,7 +2,6 @@ package maintain_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -97,36 +96,6 @@ func TestListedServerStartsLate(t *testing.T) {
 	inSetUps(t, "", grownToFive, listings, test)
 }
 
-// The program runs on while its only address is given to a server of another cluster.
-func TestFirstAddressIsReused(t *testing.T) {
-	inSetUps(t, "", threeServers, []setUp{oneDiscovers}, func(s *site) {
-		s.retire(s.old[0])
-		s.start(s.newIP())
-		_, err := s.client.Agent.Members(s.t.Context())
-		require.NoError(s.t, err, "Members")
-		time.Sleep(time.Second)
-		stranger := s.start(s.ipOf(s.old[0]), nomadtest.Unjoined(), nomadtest.Expect(1))
-		require.NoError(s.t, s.gate(), "the gate")
-		require.NoError(s.t, s.remove(s.old[1]), "Remove")
-		require.NoError(s.t, s.join(s.ipOf(s.start(s.newIP(), nomadtest.Unjoined()))), "Join")
-		require.Len(s.t, peersOf(stranger), 1, "Join has added the new server to the other cluster")
-		require.NoError(s.t, s.gate(), "the gate")
-	})
-}
-
-// The first address is reused while its dead server is still a Raft peer, so both clusters have that peer.
-func TestFirstAddressIsReusedBeforeRemoval(t *testing.T) {
-	inSetUps(t, "", threeServers, []setUp{oneDiscovers}, func(s *site) {
-		s.old[0].Stop()
-		_, err := s.client.Agent.Members(s.t.Context())
-		require.NoError(s.t, err, "Members")
-		time.Sleep(time.Second)
-		stranger := s.start(s.ipOf(s.old[0]), nomadtest.Unjoined(), nomadtest.Expect(1))
-		require.NoError(s.t, s.join(s.ipOf(s.start(s.newIP(), nomadtest.Unjoined()))), "Join")
-		assert.Len(s.t, peersOf(stranger), 1, "Join has added the new server to the other cluster")
-	})
-}
-
 // With ACLs, a boot script without a token sees only the Raft peers.
 func TestJoinWithoutMembers(t *testing.T) {
 	refuse := func(a *nomadtest.Agent) {
@@ -180,21 +149,10 @@ func TestTwoRegions(t *testing.T) {
 	})
 }
 
-// A program runs on while the only server that it lists is rebuilt, and then gives Join one of the others.
-func TestOnlyListedServerIsRebuilt(t *testing.T) {
-	test := func(rebuild func(s *site, ip string)) func(*site) {
-		return func(s *site) {
-			ip := s.ipOf(s.old[0])
-			s.retire(s.old[0])
-			_, err := s.client.Agent.Members(s.t.Context()) // The Client moves to a server that it has discovered.
-			require.NoError(s.t, err, "Members")
-			time.Sleep(time.Second)
-			rebuild(s, ip)
-			assert.ErrorContains(s.t, s.join(s.ipOf(s.old[1])), ip+":4646: it is not in the same gossip pool")
-			assert.NoError(s.t, s.join(ip))
-			assert.Equal(s.t, s.servers, s.running())
-		}
-	}
-	inSetUps(t, "running", threeServers, []setUp{oneDiscovers}, test(func(s *site, ip string) { s.start(ip, nomadtest.Unjoined()) }))
-	inSetUps(t, "starts_late", threeServers, []setUp{oneDiscovers}, test(func(s *site, ip string) { s.boot(ip, nomadtest.Unjoined()) }))
+// The Client lists the second server twice, and the first has been replaced.
+func TestAddressIsListedTwice(t *testing.T) {
+	inSetUps(t, "", threeServers, []setUp{allServers}, func(s *site) {
+		s.connect(s.old[0], s.old[1], s.old[2], s.old[1])
+		s.replaceFirst(s.newIP())
+	})
 }

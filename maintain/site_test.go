@@ -113,6 +113,7 @@ func (s *site) connect(servers ...*nomadtest.Agent) {
 		nomad.WithAddresses("http://" + strings.Join(ips, ":4646,http://") + ":4646"),
 		nomad.WithHTTPClient(&http.Client{Transport: s.network}),
 		nomad.WithLogger(slog.New(slog.DiscardHandler)),
+		nomad.WithToken(nomadtest.ManagementToken),
 	}
 	if s.setUp == oneDiscovers || s.setUp == allDiscovers {
 		opts = append(opts, nomad.WithDiscovery(0))
@@ -121,7 +122,12 @@ func (s *site) connect(servers ...*nomadtest.Agent) {
 	require.NoError(s.t, err, "NewClient")
 	s.t.Cleanup(func() { client.Close() })
 	s.client = client
-	_, err = client.Agent.Members(s.t.Context())
+	s.use()
+}
+
+// use makes a call with the site's Client, which moves on to a discovered server if it has to.
+func (s *site) use() {
+	_, err := s.client.Agent.Members(s.t.Context())
 	require.NoError(s.t, err, "Members")
 	time.Sleep(time.Second)
 }

@@ -3,7 +3,7 @@ package reach
 import (
 	"context"
 	"encoding/json"
-	"net"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -28,37 +28,58 @@ const (
 //
 // They are the Client's own addresses, unless discovery has led it to another server and none of them
 // belongs to that server's cluster any more. That server then takes the place of the first address.
-// If the first address is silent or has an empty server, as while its machine is being rebuilt, it is
+// If the first address is silent or reaches no leader, as while its machine is being rebuilt, it is
 // returned as vacant.
 func Addresses(ctx context.Context, client *nomad.Client) (addresses []string, vacant string) {
-	addresses = client.Addresses()
+	for _, address := range client.Addresses() {
+		if !slices.Contains(addresses, address) {
+			addresses = append(addresses, address)
+		}
+	}
 	if !hasDiscovery(client) {
 		return addresses, ""
 	}
-	found, peers, err := askPeers(ctx, client, failoverWait)
+	found, peers, err := findAgent(ctx, client)
 	if err != nil || slices.Contains(addresses, found) {
 		return addresses, ""
 	}
-	isInCluster := make([]bool, len(addresses))
-	wait.Concurrently(len(addresses), len(addresses), func(i int) {
-		listed, err := client.With(nomad.WithAddress(addresses[i]), nomad.WithRetries(0))
-		var shown []string
-		if err == nil {
-			_, shown, err = askPeers(ctx, listed, listedWait)
-		}
-		// A server of another cluster that has taken a dead peer's address shows that peer too.
-		isInCluster[i] = slices.ContainsFunc(shown, func(peer string) bool {
-			return slices.Contains(peers, peer) && (!isOnHost(peer, addresses[i]) || isOnHost(peer, found))
-		})
-		if i == 0 && (IsSilence(err) || err == nil && len(shown) == 0) {
-			vacant = addresses[0]
-		}
-	})
-	if slices.Contains(isInCluster, true) {
+	errs := make([]error, len(addresses))
+	wait.Concurrently(len(addresses), len(addresses), func(i int) { errs[i] = checkInCluster(ctx, client, addresses[i], peers) })
+	if slices.Contains(errs, nil) {
 		return addresses, ""
+	}
+	if IsSilence(errs[0]) || errors.Is(errs[0], nomad.ErrNoLeader) {
+		vacant = addresses[0]
 	}
 	addresses[0] = found
 	return addresses, vacant
+}
+
+var errOtherCluster = errors.New("another cluster responds there")
+
+// checkInCluster returns an error unless the agent at an address belongs to the cluster with the given
+// Raft peers. It sends no credentials, because the address may have been given to another machine.
+//
+// The request goes to the agent's leader, because a server that was removed, or that Raft feeds before
+// its join, shows the cluster's peers too, but has none of its members.
+func checkInCluster(ctx context.Context, client *nomad.Client, address string, peers []string) error {
+	anonymous, err := NewVerifier(client, nomad.RoleServer, "", nomad.WithAddress(address), nomad.WithRetries(0))
+	if err != nil {
+		return err
+	}
+	defer anonymous.Close()
+	ctx, cancel := context.WithTimeout(ctx, listedWait)
+	defer cancel()
+	shown, err := anonymous.Status.Peers(ctx)
+	if err != nil {
+		return err
+	}
+	// One common peer is not enough, because a server of another cluster can have a dead peer's address.
+	common := slices.DeleteFunc(shown, func(peer string) bool { return !slices.Contains(peers, peer) })
+	if len(common) < min(2, len(peers)) {
+		return errOtherCluster
+	}
+	return nil
 }
 
 // Agents returns a client for each of the Addresses of some Clients. None of them fails over, because
@@ -86,10 +107,10 @@ func hasDiscovery(client *nomad.Client) bool {
 	return client.HTTPClient().Transport.(*transport.Transport).HasDiscovery()
 }
 
-// askPeers returns the address of the agent that has answered for a Client, and its own view of the
+// findAgent returns the address of the agent that has answered for a Client, and its own view of the
 // Raft peers. The Client's CurrentAddress would not do, because it can still be that of a dead agent.
-func askPeers(ctx context.Context, client *nomad.Client, limit time.Duration) (address string, peers []string, err error) {
-	ctx, cancel := transport.WithUncountedTimeout(nomad.FailFast(ctx), limit)
+func findAgent(ctx context.Context, client *nomad.Client) (address string, peers []string, err error) {
+	ctx, cancel := transport.WithUncountedTimeout(nomad.FailFast(ctx), failoverWait)
 	defer cancel()
 	call := &transport.Call{OwnRegion: true, MaxSize: transport.SmallResponse, Query: url.Values{"stale": {"true"}}}
 	request, err := http.NewRequestWithContext(transport.WithCall(ctx, call), http.MethodGet,
@@ -102,18 +123,11 @@ func askPeers(ctx context.Context, client *nomad.Client, limit time.Duration) (a
 		return "", nil, err
 	}
 	defer response.Body.Close()
-	if call.Failure() != nil {
-		return "", nil, ErrStatus
+	if err := call.Failure(); err != nil {
+		return "", nil, err
 	}
 	err = json.Unmarshal(call.Body(), &peers)
 	return call.Address(), peers, err
-}
-
-// isOnHost reports whether a Raft peer has the IP address of an agent's address.
-func isOnHost(peer, address string) bool {
-	host, _, _ := net.SplitHostPort(peer)
-	u, err := url.Parse(address)
-	return err == nil && u.Hostname() == host
 }
 
 // MayAdviseDiscovery reports whether WithDiscovery could keep some Clients from losing their cluster.
