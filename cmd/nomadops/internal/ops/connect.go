@@ -22,6 +22,9 @@ type connection struct {
 	// clients has one client for each agent at -address. It is never empty.
 	clients []*nomad.Client
 
+	// owners has the clients that hold the connections of clients, and must be closed.
+	owners []*nomad.Client
+
 	timeout time.Duration
 	token   string
 
@@ -79,9 +82,10 @@ func connect(opts commonOptions, out *printer) (*connection, error) {
 		out.note("-demo: using a simulated cluster")
 		conn.demo = newDemoCluster()
 		conn.clients = []*nomad.Client{conn.demo.Client("server-1", options...)}
+		conn.owners = conn.clients
 		return conn, nil
 	}
-	conn.clients, err = newClients(vars, append(credentials, options...))
+	conn.clients, conn.owners, err = newClients(vars, append(credentials, options...))
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +93,7 @@ func connect(opts commonOptions, out *printer) (*connection, error) {
 }
 
 func (conn *connection) close() {
-	closeAll(conn.clients)
+	closeAll(conn.owners)
 	if conn.demo != nil {
 		conn.demo.Close()
 	}
@@ -117,11 +121,12 @@ func credentialOptions(opts commonOptions) ([]nomad.Option, error) {
 
 // newClients returns a client for each address in the variables, or one for the library's default
 // address. A single client with failover would not do, because subcommands report on each agent.
-func newClients(vars environment.Variables, options []nomad.Option) ([]*nomad.Client, error) {
+// The caller must close the owners.
+func newClients(vars environment.Variables, options []nomad.Option) (clients, owners []*nomad.Client, err error) {
 	list, source := vars.Address()
 	addresses := splitAddresses(list)
 	if len(addresses) == 0 && list != "" {
-		return nil, fmt.Errorf("%s: want an address, such as %s", vars.Source("NOMAD_ADDR"), nomad.DefaultAddress)
+		return nil, nil, fmt.Errorf("%s: want an address, such as %s", vars.Source("NOMAD_ADDR"), nomad.DefaultAddress)
 	}
 	if len(addresses) == 0 {
 		addresses = []string{""}
@@ -130,7 +135,7 @@ func newClients(vars environment.Variables, options []nomad.Option) ([]*nomad.Cl
 		// The whole list is checked first. If a password contains a comma, an error about a single
 		// address would show a part of that password.
 		if err := checkOption(nomad.WithAddresses(list)); err != nil {
-			return nil, fmt.Errorf("%s: %s", source, withoutOptionName(err))
+			return nil, nil, fmt.Errorf("%s: %s", source, withoutOptionName(err))
 		}
 	}
 	if user := userInAddresses(addresses); user != nil {
@@ -150,29 +155,42 @@ func newClients(vars environment.Variables, options []nomad.Option) ([]*nomad.Cl
 		// An address without a scheme takes that of the others, so the library must see them together.
 		all, err := newClient(list)
 		if err != nil {
-			return nil, settingsError(err)
+			return nil, nil, settingsError(err)
 		}
 		addresses = splitAddresses(strings.Join(all.Addresses(), ","))
 		all.Close()
 	}
-	var clients []*nomad.Client
-	for _, address := range addresses {
+	// The library decides by all of a Client's addresses whether HTTP_PROXY applies to an IP address, so
+	// each client is a copy of one that lists them all. A socket cannot be in such a list.
+	isList := len(addresses) > 1 && !slices.ContainsFunc(addresses, isSocket)
+	for i, address := range addresses {
+		if isList {
+			address = strings.Join(slices.Concat(addresses[i:], addresses[:i]), ",")
+		}
 		client, err := newClient(address)
+		if err == nil {
+			owners = append(owners, client)
+		}
+		if err == nil && isList {
+			client, err = client.With(nomad.WithAddress(client.Address()))
+		}
 		if err != nil {
-			closeAll(clients)
-			return nil, settingsError(err)
+			closeAll(owners)
+			return nil, nil, settingsError(err)
 		}
 		clients = append(clients, client)
 	}
-	return clients, nil
+	return clients, owners, nil
 }
+
+func isSocket(address string) bool { return strings.HasPrefix(address, "unix://") }
 
 // isPartlyWithoutScheme reports whether some of the addresses have a scheme and others have none. It
 // is false if one of them is a socket, which the library does not accept in a list.
 func isPartlyWithoutScheme(addresses []string) bool {
 	withScheme := 0
 	for _, address := range addresses {
-		if strings.HasPrefix(address, "unix://") {
+		if isSocket(address) {
 			return false
 		}
 		if strings.Contains(address, "://") {

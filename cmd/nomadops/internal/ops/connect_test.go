@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -72,9 +73,9 @@ func TestSocketOfTheTaskAPI(t *testing.T) {
 	t.Setenv("NOMAD_SECRETS_DIR", secrets)
 
 	// The address is checked without a request, which would go to the default address if it were wrong.
-	clients, err := newClients(environment.Variables{"NOMAD_TOKEN": {Value: nomadtest.ManagementToken}}, nil)
+	clients, owners, err := newClients(environment.Variables{"NOMAD_TOKEN": {Value: nomadtest.ManagementToken}}, nil)
 	require.NoError(t, err)
-	defer closeAll(clients)
+	defer closeAll(owners)
 	require.Len(t, clients, 1)
 	require.Equal(t, "unix://"+filepath.Join(secrets, "api.sock"), clients[0].Address())
 	assert.Equal(t, result{0, "healthy\n", ""}, runAs(t, "nomadops", "status", "-self", "-token", nomadtest.ManagementToken))
@@ -128,9 +129,9 @@ func TestWrongScheme(t *testing.T) {
 
 func TestAddressTakesSchemeOfList(t *testing.T) {
 	vars := environment.Variables{"NOMAD_ADDR": {Name: "-address", Value: "a.invalid:4646,https://b.invalid:4646,b.invalid:4646"}}
-	clients, err := newClients(vars, nil)
+	clients, owners, err := newClients(vars, nil)
 	require.NoError(t, err)
-	defer closeAll(clients)
+	defer closeAll(owners)
 	require.Len(t, clients, 2)
 	assert.Equal(t, "https://a.invalid:4646", clients[0].Address())
 	assert.Equal(t, "https://b.invalid:4646", clients[1].Address())
@@ -152,4 +153,18 @@ func TestTokenNeedsScheme(t *testing.T) {
 	got := runAs(t, "nomadops", "status", "-address", "nomad.invalid:4646", "-token", "secret")
 	assert.Equal(t, exitNoResult, got.code)
 	matches(t, got.log, `the address "nomad.invalid:4646" has no scheme.*begin it with https://, or with http://`)
+}
+
+// TestListedServerBehindProxy reaches its first address directly, and the second only through HTTP_PROXY.
+// Package http reads that variable once, so the command runs as a process.
+func TestListedServerBehindProxy(t *testing.T) {
+	t.Parallel()
+	cluster := nomadtest.New(t, nomadtest.Servers(2))
+	proxy := httptest.NewServer(cluster.Agent("server-2"))
+	defer proxy.Close()
+	cmd := process(t, "join", "-timeout", "20s", "-address", cluster.URL("server-1")+",http://192.0.2.1:4646", cluster.Agent("server-1").SerfAddr())
+	cmd.Env = append(cmd.Env, "HTTP_PROXY="+proxy.URL, "NO_PROXY=", "no_proxy=")
+	output, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+	assert.NotContains(t, string(output), "passed over")
 }
