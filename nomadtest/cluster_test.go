@@ -282,6 +282,9 @@ func TestStopWithoutNetwork(t *testing.T) {
 // most one leader, and servers with a leader report it as alive or leaving. In the end all servers must form one pool
 // again.
 func TestHistories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes many steps one after the other, which is slow with the race detector")
+	}
 	t.Parallel()
 	seeds := uint64(2)
 	if everything() {

@@ -27,6 +27,9 @@ var sequenceSeeds = flag.Int("seeds", 0, "the number of seeds for TestSequences;
 // requests that check the cluster after every step, and once without any request. Both must end in
 // the same state. To repeat seed 1234, use -seeds 1235 -run TestSequences/^1234$.
 func TestSequences(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes many steps one after the other, which is slow with the race detector")
+	}
 	t.Parallel()
 	seeds := 15
 	if everything() {

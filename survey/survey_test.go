@@ -475,6 +475,9 @@ func TestManyServers(t *testing.T) {
 // TestFakeMembers has two of many servers list members that no other one knows. The report must not have a list of all
 // other servers for each of them.
 func TestFakeMembers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it compares long lists, which is slow with the race detector")
+	}
 	const servers, fakes = 300, 10_000
 	members := func(name string, list []nomad.Member) string {
 		body, err := json.Marshal(nomad.Members{ServerName: name, ServerRegion: "global", ServerDC: "dc1", Members: list})

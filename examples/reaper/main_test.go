@@ -18,6 +18,9 @@ import (
 
 // TestReaper runs the reaper for two hours of simulated time. After five minutes something happens to a cluster of five.
 func TestReaper(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes many steps one after the other, which is slow with the race detector")
+	}
 	for name, test := range map[string]struct {
 		change  func()
 		happens func(*nomadtest.Cluster)
@@ -76,6 +79,9 @@ func TestReaper(t *testing.T) {
 // TestRandomFailures stops and starts servers at random for a day, while some requests fail. Only servers that were down for
 // all of the ten minutes are forced to leave.
 func TestRandomFailures(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it takes many steps one after the other, which is slow with the race detector")
+	}
 	defer func(usual time.Duration) { *interval = usual }(*interval)
 	*interval = time.Minute
 	seeds := uint64(1)

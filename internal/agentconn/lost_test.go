@@ -261,6 +261,9 @@ func TestLentResponses(t *testing.T) {
 		{name: "connections to another host that are lost", handle: breaks("", false), n: 1000, own: "127.0.0.1:46471"},
 		{name: "requests that cannot be sent", handle: answersAfter(ms), n: 1000, url: "http://127.0.0.1:46471/v1/x"},
 	} {
+		if testing.Short() {
+			test.n /= 4
+		}
 		name := test.name + ": nothing is left in the program's context, and few connections are made"
 		inBubble(t, name, func(t *testing.T) {
 			if test.url != "" {
