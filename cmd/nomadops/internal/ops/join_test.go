@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/memnet"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -442,7 +444,13 @@ func TestSilentAddressIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
 		agent := cluster.Agent("server-1")
-		gone := "http://127.0.0.2:" + portOf(agent)
+		// The address refuses connections in memory, and has an IP address that no member has.
+		const goneHost = "127.0.0.2:46471"
+		listener, err := memnet.Listen("tcp", goneHost)
+		require.NoError(t, err)
+		listener.Close()
+		defer memnet.Release(goneHost)
+		gone := "http://" + goneHost
 		addresses := gone + "," + agent.URL() + "," + cluster.URL("server-2") + "," + cluster.URL("server-3")
 
 		const refusal = `: connection refused; there are fewer servers \(3\) than addresses \(4\); .* leave out an address that is gone for good$`
