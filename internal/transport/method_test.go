@@ -137,6 +137,9 @@ func TestProgramSendsPOSTThroughTunnel(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it builds a program")
 	}
+	if _, err := exec.LookPath("go"); err != nil {
+		t.Skip("it needs the go command, which a test binary on another machine may lack")
+	}
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "write.exe") // Windows requires the extension.
 	output, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", program, "./testdata/write").CombinedOutput()
