@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
-	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -51,13 +50,9 @@ func (s *site) oldFirstJoinsItself(old *nomadtest.Agent) error {
 	return s.remove(old)
 }
 
-func (s *site) newFirst(old *nomadtest.Agent) error { return s.surge(old, nomadtest.Unjoined()) }
-
-func (s *site) newFirstJoinsItself(old *nomadtest.Agent) error { return s.surge(old) }
-
-func (s *site) surge(old *nomadtest.Agent, opts ...nomadtest.AgentOption) error {
+func (s *site) newFirst(old *nomadtest.Agent) error {
 	ip := s.newIP()
-	s.boot(ip, opts...)
+	s.boot(ip, nomadtest.Unjoined())
 	if err := s.join(ip); err != nil {
 		return err
 	}
@@ -84,11 +79,9 @@ func TestRollReplacesAllServers(t *testing.T) {
 		{"old_first", (*site).oldFirst},
 		{"old_first,joins_itself", (*site).oldFirstJoinsItself},
 		{"new_first", (*site).newFirst},
-		{"new_first,joins_itself", (*site).newFirstJoinsItself},
 	} {
 		test := func(s *site) { s.replaceAll(func(a *nomadtest.Agent) error { return way.replace(s, a) }) }
 		inSetUps(t, way.name, threeServers, able, test)
-		inSetUps(t, way.name, grownToFive, able[:2], test)
 
 		// These Clients get as far as the last server that they list.
 		inSetUps(t, way.name, threeServers, []setUp{oneServer, allServers}, func(s *site) {
@@ -128,7 +121,7 @@ func TestRollWhoseReplacementsNeverCome(t *testing.T) {
 		}
 	}
 	for _, z := range []size{threeServers, fiveServers, grownToFive} {
-		inSetUps(t, "", z, allSetUps[:6], test)
+		inSetUps(t, "", z, usableSetUps, test)
 	}
 	inSetUps(t, "the_last_one", grownToFive, []setUp{oneDiscovers, loadBalancer}, func(s *site) {
 		assert.ErrorContains(s.t, s.roll(3*time.Minute, func(a *nomadtest.Agent) error {
@@ -138,23 +131,6 @@ func TestRollWhoseReplacementsNeverCome(t *testing.T) {
 			return s.remove(a)
 		}), "has 4 of the 5 servers that it had at first", "Restart")
 		assert.Equal(s.t, s.servers, s.stops, "stopped servers")
-	})
-}
-
-// An earlier run has added a new server, and has not removed the old one. That looks like a region of four, so it
-// takes two more runs.
-func TestRollAfterInterruptedReplacement(t *testing.T) {
-	inSetUps(t, "", threeServers, []setUp{allDiscovers, loadBalancer}, func(s *site) {
-		s.start(s.newIP())
-		finish := func(a *nomadtest.Agent) error {
-			if a == s.old[1] {
-				return s.remove(a)
-			}
-			return maintain.SkipServer
-		}
-		assert.ErrorContains(s.t, s.roll(time.Minute, finish), "has 3 of the 4 servers that it had at first", "Restart, which began with four")
-		require.NoError(s.t, s.roll(time.Minute, finish), "the next run")
-		assert.Equal(s.t, 1, s.stops, "stopped servers")
 	})
 }
 

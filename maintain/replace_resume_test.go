@@ -1,0 +1,148 @@
+package maintain_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/maintain"
+	"github.com/nomad-go/nomad/nomadtest"
+)
+
+// Each run ends at a random moment. In the second variant, a server then reboots or takes the lead.
+func TestReplaceResumesAfterInterruption(t *testing.T) {
+	for seed, way := range usableSetUps {
+		test := func(disturbs bool) func(*site) {
+			return func(s *site) {
+				random := rand.New(rand.NewPCG(uint64(seed), 1))
+				p := newProvider(s)
+				for run := 0; ; run++ {
+					limit := 5*time.Second + time.Duration(random.IntN(35_000))*time.Millisecond
+					if run%3 == 2 {
+						limit += 100 * time.Second // That is enough to remove a server which has been destroyed.
+					}
+					err := p.run(limit, p.plan())
+					if err == nil {
+						require.NotZero(s.t, run, "it was never interrupted")
+						break
+					}
+					require.ErrorIs(s.t, err, context.DeadlineExceeded)
+					require.ErrorContains(s.t, err, "run Replace again")
+					require.GreaterOrEqual(s.t, s.running(), s.servers)
+					require.Less(s.t, run, 20, "it makes no progress: %v", err)
+					server := p.members()[random.IntN(len(p.members()))]
+					switch {
+					case disturbs && random.IntN(3) == 0:
+						reboot(server)
+					case disturbs:
+						server.TakeLead()
+					}
+					p.reconnect()
+				}
+				p.assertReplaced()
+			}
+		}
+		inSetUps(t, "calm", threeServers, []setUp{way}, test(false))
+		inSetUps(t, "disturbed", threeServers, []setUp{way}, test(true))
+	}
+}
+
+func TestReplaceResumesAfterDestroy(t *testing.T) {
+	inSetUps(t, "each_call_fails", threeServers, usableSetUps, func(s *site) {
+		p := newProvider(s)
+		plan := p.plan()
+		plan.Destroy = func(ctx context.Context, old nomad.Member) error {
+			return errors.Join(p.destroy(ctx, old), errInterrupted)
+		}
+		for range s.servers {
+			require.ErrorIs(s.t, p.run(time.Hour, plan), errInterrupted)
+			p.reconnect()
+		}
+		assert.ErrorContains(s.t, p.run(time.Minute, plan), "give it a few minutes to remove server-3.global")
+		require.NoError(s.t, p.run(time.Hour, plan))
+		p.assertReplaced()
+	})
+	inSetUps(t, "one_follower_still_lists_it", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		p.addSpare()
+		dead, follower := s.old[0], s.old[2]
+		members, err := follower.Client().Agent.Members(s.t.Context())
+		require.NoError(s.t, err)
+		entry := members.Members[slices.IndexFunc(members.Members, func(m nomad.Member) bool { return m.Name == dead.MemberName() })]
+		entry.Status = nomad.StatusLeft
+		s.retire(dead)
+		p.destroyed++
+		stale := editMembers(follower, func(list *nomad.Members) { list.Members = append(list.Members, entry) })
+		pruned := follower.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			stale.Remove()
+			next(w, r)
+		}, nomadtest.On(forceLeave))
+
+		require.NoError(s.t, p.run(10*time.Minute, p.plan()))
+		assert.NotZero(s.t, pruned.Hits())
+		p.assertReplaced()
+	})
+	inSetUps(t, "its_replacement_keeps_crashing", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		spare := p.addSpare()
+		s.old[0].Stop()
+		ctx := within(s.t, 200*time.Second)
+		go func() {
+			for time.Sleep(20 * time.Second); ctx.Err() == nil; time.Sleep(17 * time.Second) {
+				spare.Stop()
+				time.Sleep(3 * time.Second)
+				spare.Start()
+			}
+		}()
+		require.ErrorIs(s.t, maintain.Replace(ctx, s.client, "global", p.plan()), context.DeadlineExceeded)
+		time.Sleep(time.Minute)
+		assert.Contains(s.t, statuses(s.t, s.old[2]), s.old[0].MemberName(), "its replacement was never up for 30 s")
+	})
+}
+
+func TestReplaceResumesAfterCreate(t *testing.T) {
+	inSetUps(t, "", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		assert.Panics(s.t, func() { p.run(time.Minute, afterNthCreate(p.plan(), 1, func(nomad.Member) error { panic("a bug") })) })
+		assert.ErrorContains(s.t, p.run(time.Minute, afterNthCreate(p.plan(), 1, interrupt)),
+			"creating a server for server-1.global: interrupted; run Replace again")
+		ignoresContext := afterNthCreate(p.plan(), 1, func(nomad.Member) error {
+			time.Sleep(time.Hour)
+			return nil
+		})
+		require.ErrorIs(s.t, p.run(time.Minute, ignoresContext), context.DeadlineExceeded)
+		assert.Zero(s.t, p.destroyed)
+		require.NoError(s.t, p.run(10*time.Minute, p.plan()))
+		p.assertReplaced()
+	})
+}
+
+// A new process has only the addresses of servers that are gone, and so discovery cannot help it.
+func TestReplaceNeedsPresentServer(t *testing.T) {
+	inSetUps(t, "", threeServers, []setUp{oneServer, allServers, oneDiscovers}, func(s *site) {
+		opts := []nomad.Option{nomad.WithAddresses(s.client.Addresses()...), nomad.WithHTTPClient(&http.Client{Transport: s.network})}
+		if s.setUp == oneDiscovers {
+			opts = append(opts, nomad.WithDiscovery(0))
+		}
+		client, err := nomad.NewClient(opts...)
+		require.NoError(s.t, err)
+		defer client.Close()
+		for _, server := range s.old {
+			server.Stop()
+		}
+		began := time.Now()
+		err = maintain.Replace(within(s.t, time.Hour), client, "global", newProvider(s).plan())
+		assert.Less(s.t, time.Since(began), time.Minute)
+		require.ErrorIs(s.t, err, nomad.ErrUnavailable)
+		assert.ErrorContains(s.t, err, "run Replace again with the address of a present one")
+		assert.NotContains(s.t, err.Error(), useDiscovery)
+	})
+}
