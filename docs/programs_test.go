@@ -229,6 +229,12 @@ func TestRemoveDeadServer(t *testing.T) {
 	assert.NotContains(t, memberStatuses(t, cluster.Client("server-1")), "server-3.global")
 }
 
+// buildQuickReplacement builds the manual's program that replaces every server, with a minimum healthy
+// time of a second.
+func buildQuickReplacement(t *testing.T) program {
+	return buildProgram(t, replaceProgram(t).replace(t, "plan, logReason)", "plan, logReason, survey.WithMinHealthyTime(time.Second))"))
+}
+
 // TestReplacementKeepsOldServer shows that the program destroys nothing unless a new server has joined.
 func TestReplacementKeepsOldServer(t *testing.T) {
 	skipUnlessAll(t)
@@ -236,15 +242,14 @@ func TestReplacementKeepsOldServer(t *testing.T) {
 		t.Skip("the program runs its commands with sh")
 	}
 	t.Parallel()
-	replace := buildProgram(t, replaceProgram(t).
-		replace(t, "replace, logReason)", "replace, logReason, survey.WithMinHealthyTime(0))"))
+	replace := buildQuickReplacement(t)
 	cluster := nomadtest.New(t, nomadtest.Servers(3))
 	env := []string{"NOMAD_ADDR=" + cluster.URL("server-1") + "," + cluster.URL("server-2") + "," + cluster.URL("server-3")}
 
 	for create, cause := range map[string]string{"exit 3": "exit status 3", "true": "address"} {
-		output, err := replace.run(t, env, "global", create, "echo destroyed >&2")
+		output, err := replace.run(t, env, "global", "3", "new-", create, "echo destroyed >&2")
 		assert.Error(t, err, create)
-		assert.Regexp(t, "restarting server-.*"+cause, output)
+		assert.Regexp(t, "server for server-1.global: .*"+cause+".*run Replace again", output)
 		assert.NotContains(t, output, "destroyed")
 	}
 }

@@ -45,7 +45,7 @@ func TestProgramsOnRealServers(t *testing.T) {
 	// Both parts mostly wait, so they run at once even where t.Parallel would not allow it.
 	var running sync.WaitGroup
 	running.Go(func() { t.Run("keep the servers", func(t *testing.T) { testOperations(t, options) }) })
-	running.Go(func() { t.Run("replace every server", func(t *testing.T) { testReplacement(t, options) }) })
+	running.Go(func() { t.Run("replace every server", func(t *testing.T) { testReplacement(t, binary) }) })
 	running.Wait()
 }
 
@@ -176,55 +176,6 @@ func testOperations(t *testing.T, options realcluster.Options) {
 		assert.Contains(t, output, "removing a server requires a leader")
 		assert.Contains(t, memberStatuses(t, client), memberName(killed))
 	})
-}
-
-// testReplacement bootstraps a region as servers.md describes, and replaces all of its servers with a
-// program that knows only the addresses of the old ones.
-func testReplacement(t *testing.T, options realcluster.Options) {
-	options.IsEmpty = true
-	cluster, err := realcluster.Start(t.Context(), options)
-	require.NoError(t, err)
-	t.Cleanup(cluster.Close)
-	create := func(leaves bool) *realcluster.Agent {
-		server, err := cluster.AddUnjoined(t.Context(), realcluster.Unjoined{Region: "global", Expect: 3, Leaves: leaves})
-		require.NoError(t, err)
-		return server
-	}
-	// Gossip needs about 40 s to notice that a server has stopped without leaving, so only one does that.
-	old := []*realcluster.Agent{create(false), create(true), create(true)}
-	r := bootstrap(t, cluster)
-	env := append(r.environment(t, "replace", replacePolicy), r.addresses(old[0]))
-
-	// Seven checks of 30 s would make this the longer part. The rolling restart runs with that default.
-	const short = "survey.WithMinHealthyTime(time.Second)"
-	replace := buildProgram(t, replaceProgram(t).
-		replace(t, "region, logReason)", "region, logReason, "+short+")").
-		replace(t, "replace, logReason)", "replace, logReason, "+short+")"))
-	const command = `echo "command: %s $SERVER_NAME $SERVER_IP" >&2 && read -r line && echo "$line"`
-	cmd := replace.command(t, env, "global", fmt.Sprintf(command, "create"), fmt.Sprintf(command, "destroy"))
-
-	var created []*realcluster.Agent
-	serveCommands(t, cmd, func(line string) string {
-		action, target, _ := strings.Cut(line, " ")
-		server := findServer(t, old, target)
-		if action == "destroy" {
-			r.connect(t)
-			require.Len(t, r.running(), 4)
-			require.Equal(t, memberNames(r.running()), r.voters(t), "the new server must vote first")
-			server.Stop()
-			return ""
-		}
-		r.requireAllHealthy(t)
-		added := create(false)
-		created = append(created, added)
-		return added.SerfAddr()
-	})
-
-	require.Equal(t, memberNames(created), memberNames(r.running()))
-	r.requireAllHealthy(t)
-	for _, server := range old {
-		assert.Empty(t, r.statusesOf(t, memberName(server)), "no server may list an old name")
-	}
 }
 
 // bootstrap joins the empty servers of a cluster without a token, and then creates the management token.
