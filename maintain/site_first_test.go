@@ -5,6 +5,7 @@ package maintain_test
 import (
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -75,14 +76,43 @@ func TestFirstNameLeadsToAnotherCluster(t *testing.T) {
 		s.use()
 		s.old[0].Stop()
 		s.use()
-		stranger := s.start(s.ipOf(s.old[0]), nomadtest.Unjoined(), nomadtest.Expect(1))
-		for range 2 {
-			_, err := stranger.Client().Agent.Join(s.t.Context(), s.start(s.newIP(), nomadtest.Unjoined()).SerfAddr())
-			require.NoError(s.t, err)
-		}
+		s.startOtherCluster()
 		assert.ErrorContains(s.t, s.gate(), s.old[0].MemberName())
 		assert.ErrorIs(s.t, s.remove(s.old[0]), nomad.ErrConflict)
 	})
+}
+
+// Another healthy cluster has taken the first address, and then none of the Client's own servers responds.
+func TestOnlyAnotherClusterResponds(t *testing.T) {
+	for name, hangs := range map[string]bool{"refused": false, "machines_off": true} {
+		inSetUps(t, name, threeServers, []setUp{oneDiscovers}, func(s *site) {
+			s.retire(s.old[0])
+			own := []*nomadtest.Agent{s.old[1], s.old[2], s.start(s.newIP())}
+			time.Sleep(15 * time.Second)
+			s.use()
+			stranger := s.startOtherCluster()
+			require.NoError(s.t, s.gate(), "the gate, before the outage")
+			for _, server := range own {
+				server.Stop()
+			}
+			s.hangs = hangs
+
+			assert.ErrorContains(s.t, s.gate(), "another cluster", "the gate")
+			assert.ErrorContains(s.t, s.join(s.ipOf(s.start(s.newIP(), nomadtest.Unjoined()))), "another cluster", "Join")
+			assert.Len(s.t, peersOf(stranger), 3, "Join has added the new server to the other cluster")
+		})
+	}
+}
+
+// startOtherCluster starts another cluster of three servers, and returns the one that has taken the
+// address of the site's first server.
+func (s *site) startOtherCluster() *nomadtest.Agent {
+	stranger := s.start(s.ipOf(s.old[0]), nomadtest.Unjoined(), nomadtest.Expect(1))
+	for range 2 {
+		_, err := stranger.Client().Agent.Join(s.t.Context(), s.start(s.newIP(), nomadtest.Unjoined()).SerfAddr())
+		require.NoError(s.t, err)
+	}
+	return stranger
 }
 
 // With ACLs, the server refuses the token as one does that was rebuilt for this cluster.

@@ -1,6 +1,7 @@
 package maintain_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -132,6 +133,19 @@ func TestRollWhoseReplacementsNeverCome(t *testing.T) {
 		}), "has 4 of the 5 servers that it had at first", "Restart")
 		assert.Equal(s.t, s.servers, s.stops, "stopped servers")
 	})
+}
+
+// The Client also lists servers of another region, which must not make up for the one that is missing.
+func TestRollWithAnotherRegionListed(t *testing.T) {
+	for listed := 1; listed <= 3; listed++ {
+		inSetUps(t, fmt.Sprint(listed, "_of_eu"), grownToFive, listOnly, func(s *site) {
+			s.connect(slices.Concat(s.old, s.addRegion(threeServers)[:listed])...)
+			for range 3 {
+				assert.ErrorContains(s.t, s.roll(20*time.Second, s.remove), leaveOut)
+			}
+			assert.Equal(s.t, 1, s.stops, "stopped servers")
+		})
+	}
 }
 
 func TestRollInShrunkRegion(t *testing.T) {
