@@ -46,7 +46,8 @@ var snapshotReaders = map[string]func(t *testing.T, client *nomad.Client, path s
 	"HTTPClient": func(t *testing.T, client *nomad.Client, path string) (string, error) {
 		return readAsOfficial(t, client, path, nil)
 	},
-	"Do": fileReaders["Do"],
+	"HTTPClient with gzip": fileReaders["compressed"],
+	"Do":                   fileReaders["Do"],
 	"Do with compression": func(t *testing.T, client *nomad.Client, path string) (string, error) {
 		client, err := client.With(nomad.WithCompression(true))
 		require.NoError(t, err)
@@ -81,8 +82,8 @@ func TestDigest(t *testing.T) {
 
 func TestDigestThatIsNotChecked(t *testing.T) {
 	agent := sendingSnapshot(digestOf(wholeSnapshot), wholeSnapshot)
-	testkit.InBubble(t, "the caller decompresses the body", agent, func(t *testing.T, client *nomad.Client) {
-		content, err := fileReaders["compressed"](t, client, snapshotPath)
+	testkit.InBubble(t, "the caller decompresses another response", agent, func(t *testing.T, client *nomad.Client) {
+		content, err := fileReaders["compressed"](t, client, "/v1/other")
 		require.NoError(t, err)
 		assert.Equal(t, wholeSnapshot, content)
 	})

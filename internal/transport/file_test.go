@@ -97,7 +97,11 @@ var fileReaders = map[string]func(t *testing.T, client *nomad.Client, path strin
 
 // readAsOfficial reads a file as the official client does.
 func readAsOfficial(t *testing.T, client *nomad.Client, path string, header http.Header) (string, error) {
-	res, text, err := send(t, client.HTTPClient(), http.MethodGet, client.Address()+path, nil, header)
+	address := client.Address()
+	if strings.HasPrefix(address, "unix:") {
+		address = "http://127.0.0.1"
+	}
+	res, text, err := send(t, client.HTTPClient(), http.MethodGet, address+path, nil, header)
 	if err != nil {
 		return "", err
 	}
