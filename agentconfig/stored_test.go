@@ -24,6 +24,10 @@ func TestDifferencesThatABaselineKeeps(t *testing.T) {
 		{`{"Plugins":[{"Name":"p","Config":{"enabled":%s}}]}`, `true`, `false`, `Plugins[0].Config[enabled]: "true" -> "false"`},
 		{`{"Plugins":[{"Name":"p","Config":{"v":[{"on":%s,"label":"hunter2"}]}}]}`, `true`, `false`, `Plugins[0].Config[v]: `},
 		{`{"Plugins":[{"Name":"p","Config":{"v":[{%s"label":"hunter2"}]}}]}`, ``, `"enabled":true,`, `Plugins[0].Config[v]: `},
+		{`{"Plugins":[{"Name":"p","Config":{"volumes":[{"enabled":%s}]}}]}`, `"true"`, `"False"`, `Plugins[0].Config[volumes]: `},
+		{`{"Server":{"RaftTrailingLogs":%s}}`, `9007199254740993`, `9007199254740992`, `Server.RaftTrailingLogs: "9007199254740993" -> "9007199254740992"`},
+		{`{"HTTPDisableHTTP2":%s}`, `true`, `false`, `HTTPDisableHTTP2: "true" -> "false"`},
+		{`{"HTTPDisableWebSocketOriginCheck":%s}`, `true`, `false`, `HTTPDisableWebSocketOriginCheck: "true" -> "false"`},
 		{`{"Telemetry":{"DataDogTags":["api_key:hunter2",%s]}}`, `"env:prod"`, `"env:test"`, `Telemetry.DataDogTags: `},
 	} {
 		a, b := configFrom(t, fmt.Sprintf(test.format, test.a)), configFrom(t, fmt.Sprintf(test.format, test.b))
