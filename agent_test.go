@@ -371,6 +371,14 @@ func TestProfileGC(t *testing.T) {
 	}
 }
 
+// An agent replaces the bytes of a name that are not UTF-8, which can make two names the same.
+func TestHostWithEqualNames(t *testing.T) {
+	client := testkit.NewClient(t, testkit.WithResponse(200, `{"OS":"linux","Environment":{"\ufffd":"1","\ufffd":"2","HOME":"/"}}`))
+	host, err := client.Agent.Host(t.Context(), nomad.Target{})
+	require.NoError(t, err)
+	assert.Equal(t, map[string]nomad.Secret{"\ufffd": nomad.NewSecret("2"), "HOME": nomad.NewSecret("/")}, host.Environment)
+}
+
 func TestHostAddressAddr(t *testing.T) {
 	for _, address := range []string{"10.0.0.1", "fe80::1"} {
 		assert.Equal(t, netip.MustParseAddr(address), nomad.HostAddress{"address": address, "mask_bits": "8"}.Addr())
