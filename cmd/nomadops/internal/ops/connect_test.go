@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"fmt"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -135,6 +136,22 @@ func TestAddressTakesSchemeOfList(t *testing.T) {
 	require.Len(t, clients, 2)
 	assert.Equal(t, "https://a.invalid:4646", clients[0].Address())
 	assert.Equal(t, "https://b.invalid:4646", clients[1].Address())
+}
+
+// A Client for each address that listed all the others would take memory in the square of their number.
+func TestManyAddressesShareOneClient(t *testing.T) {
+	var addresses []string
+	for i := range 500 {
+		addresses = append(addresses, fmt.Sprintf("http://server-%d.invalid:4646", i))
+	}
+	clients, owners, err := newClients(environment.Variables{"NOMAD_ADDR": {Name: "-address", Value: strings.Join(addresses, ",")}}, nil)
+	require.NoError(t, err)
+	defer closeAll(owners)
+	assert.Len(t, owners, 1)
+	require.Len(t, clients, len(addresses))
+	for i, client := range clients {
+		assert.Equal(t, addresses[i:i+1], client.Addresses())
+	}
 }
 
 // The agent of -agent takes https from -address, but speaks http.
