@@ -26,16 +26,16 @@ const (
 // it is printed or encoded as JSON, the headers and the body are omitted, and the values of unknown
 // query parameters are redacted.
 type Request struct {
-	Time   time.Time
-	Method string
-	Path   string // for example, /v1/agent/members
-	Query  url.Values
+	Time   time.Time    `json:"time"`
+	Method string       `json:"method"`
+	Path   string       `json:"path"` // for example, /v1/agent/members
+	Query  url.Values   `json:"query"`
 	Header http.Header  // the headers, except those that carry the token
 	Token  nomad.Secret // the token from X-Nomad-Token or Authorization
 	Body   []byte       // the first 4 MiB of the body
 
-	Status int  // the status code of the response, or 0 if none has been sent
-	Fault  bool // whether a fault was applied to the request
+	Status int  `json:"status"` // the status code of the response, or 0 if none has been sent
+	Fault  bool `json:"fault"`  // whether a fault was applied to the request
 
 	message string // the start of the body of an error response
 	partial bool   // whether the response was cut short
