@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -17,6 +18,91 @@ import (
 )
 
 const addressForms = "want http://host:port, https://host:port, unix:///path/to/socket or host:port"
+
+// setAddresses parses and sets the agents' addresses. Each text can be a comma-separated list.
+func (s *settings) setAddresses(texts ...string) error {
+	var addresses []string
+	for _, text := range texts {
+		list := strings.Split(text, ",")
+		// Do not split the address of a socket, because its path can contain a comma.
+		if socketPath(text) != "" {
+			list = []string{text}
+		}
+		for _, address := range list {
+			address = strings.TrimSpace(address)
+			// Skip empty elements, such as the one after a trailing comma.
+			if address != "" {
+				addresses = append(addresses, address)
+			}
+		}
+	}
+	if len(addresses) == 0 {
+		return errors.New("no address: " + addressForms)
+	}
+	// Agents answer every request below /ui with status 200, even a write. The error does not quote
+	// the address, which can still contain a password.
+	if slices.ContainsFunc(addresses, webInterface.MatchString) {
+		return errors.New("this is the address of Nomad's web interface: leave out /ui and everything after it")
+	}
+	user, err := cutUser(addresses)
+	if err != nil {
+		return err
+	}
+	// Keep the current user and password if the addresses are already known, as when Client.With
+	// makes a copy for one of the Client's agents.
+	if user != nil || !s.hasAddresses(addresses) {
+		if err := s.setAddressUser(user); err != nil {
+			return err
+		}
+	}
+	var urls []*url.URL
+	for _, address := range addresses {
+		if path := socketPath(address); path != "" {
+			if len(addresses) > 1 {
+				return fmt.Errorf("%q: a unix socket cannot be one of several addresses", address)
+			}
+			s.config.Addresses = []*url.URL{{Scheme: "http", Host: "localhost"}}
+			s.config.Socket = path
+			return nil
+		}
+		u, err := parseAddress(address)
+		if err != nil {
+			return err
+		}
+		urls = append(urls, u)
+	}
+	s.config.Addresses = urls
+	s.config.Socket = ""
+	return nil
+}
+
+// hasAddresses reports whether each of the given addresses is already configured or in use.
+func (s *settings) hasAddresses(addresses []string) bool {
+	for _, address := range addresses {
+		isConfigured := slices.ContainsFunc(s.config.Addresses, func(u *url.URL) bool { return u.String() == address })
+		if !isConfigured && address != s.addressInUse {
+			return false
+		}
+	}
+	return true
+}
+
+// setAddressUser sets the user and password that were given in the addresses, if any. It first
+// removes any that came from earlier addresses, so that they are not sent to the new ones.
+func (s *settings) setAddressUser(user *url.Userinfo) error {
+	if s.addressAuth != "" && s.config.Header.Get("Authorization") == s.addressAuth {
+		s.config.Header.Del("Authorization")
+	}
+	s.addressAuth = ""
+	s.addressInUse = ""
+	if user == nil {
+		return nil
+	}
+	password, _ := user.Password()
+	err := s.setBasicAuth(user.Username(), password)
+	s.addressAuth = s.config.Header.Get("Authorization")
+	return err
+}
 
 // socketPath returns the path in an address such as unix:///path/to/socket, or "" for any other
 // address.

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -131,7 +132,7 @@ func skipIfShort(t *testing.T) {
 // skipUnlessAll skips a test whose program waits for seconds in real time.
 func skipUnlessAll(t *testing.T) {
 	skipIfShort(t)
-	if os.Getenv("NOMAD_TEST_ALL") == "" {
+	if !sample.All() {
 		t.Skip("it builds a program that waits for seconds; set NOMAD_TEST_ALL")
 	}
 }
@@ -160,7 +161,7 @@ func TestListMembers(t *testing.T) {
 
 func TestDeployRetriesRegistration(t *testing.T) {
 	skipIfShort(t)
-	if os.Getenv("NOMAD_TEST_ALL") == "" {
+	if !sample.All() {
 		t.Skip("it downloads the official client; set NOMAD_TEST_ALL")
 	}
 	agent := nomadtest.New(t).Agent("server-1")
@@ -178,7 +179,7 @@ func TestDeployRetriesRegistration(t *testing.T) {
 // The job file takes precedence over the environment, as it does for "nomad job run".
 func TestDeployFollowsJobFile(t *testing.T) {
 	skipIfShort(t)
-	if os.Getenv("NOMAD_TEST_ALL") == "" {
+	if !sample.All() {
 		t.Skip("it downloads the official client; set NOMAD_TEST_ALL")
 	}
 	_, source := readmePrograms(t)

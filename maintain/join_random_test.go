@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -29,7 +30,7 @@ func TestJoinInRandomSetUps(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			if *seeds == defaultSeeds {
-				sample(t, 5)
+				sample.OneIn(t, 5)
 			}
 			runs++
 			synctest.Test(t, func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
@@ -54,7 +55,7 @@ func inRaftLabs(t *testing.T, name string, test func(raftLab)) {
 
 func inRaftLab(t *testing.T, name string, hasACLs bool, test func(raftLab)) {
 	t.Run(name, func(t *testing.T) {
-		sample(t, 4)
+		sample.OneIn(t, 4)
 		synctest.Test(t, func(t *testing.T) {
 			l := raftLab{t: t, hasACLs: hasACLs}
 			l.Cluster = l.another(nomadtest.Servers(3))

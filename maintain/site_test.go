@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/maintain"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
@@ -72,7 +73,7 @@ type site struct {
 func inSetUps(t *testing.T, name string, z size, all []setUp, test func(*site)) {
 	for _, way := range all {
 		t.Run(strings.TrimPrefix(fmt.Sprintf("%s,%dof%d,%s", name, z.servers, z.expect, way), ","), func(t *testing.T) {
-			sample(t, 5)
+			sample.OneIn(t, 5)
 			synctest.Test(t, func(t *testing.T) {
 				// nomadtest.New would bury a failure under the agents' logs.
 				cluster := nomadtest.NewCluster(nomadtest.Servers(z.servers, nomadtest.Expect(z.expect)), nomadtest.ClientAgents(1), nomadtest.InMemoryNetwork())

@@ -19,12 +19,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
-
-// everything reports whether the long tests run whole. Without it they are a sample. Tests call it while they run: Go
-// does not notice what is read before, and would show the cached result of a sample.
-func everything() bool { return os.Getenv("NOMAD_TEST_ALL") != "" }
 
 func TestMain(m *testing.M) {
 	if url := os.Getenv(fakeBinaryVariable); url != "" {
@@ -287,7 +284,7 @@ func TestHistories(t *testing.T) {
 	}
 	t.Parallel()
 	seeds := uint64(2)
-	if everything() {
+	if sample.All() {
 		seeds = 30
 	}
 	for seed := range seeds {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -32,7 +33,7 @@ func TestSequences(t *testing.T) {
 	}
 	t.Parallel()
 	seeds := 15
-	if everything() {
+	if sample.All() {
 		seeds = 60
 	}
 	if *sequenceSeeds > 0 {

@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"fmt"
 	"io"
 	"log"
 	"log/slog"
@@ -25,6 +26,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -458,21 +460,24 @@ func TestExpiredCertificate(t *testing.T) {
 		}
 		return cluster.URL(m.Name)
 	})
-	for _, test := range sample([]struct {
+	for _, test := range []struct {
 		agent    string
 		connects bool
 	}{
 		{"server-1", false},
 		{"server-1", true},
 		{"server-3", false}, // as through a load balancer that has chosen it
-	}) {
-		client, err := nomad.NewClient(nomad.WithAddress(cluster.URL(test.agent)), nomad.WithTLS(nomad.TLS{SkipVerify: test.connects}))
-		require.NoError(t, err)
-		seen, err := survey.Look(t.Context(), []*nomad.Client{client}, address, survey.WithHealth(), survey.WithTimeout(time.Hour), survey.WithPatience(time.Hour))
-		client.Close()
-		require.NoError(t, err)
-		assert.EqualError(t, seen.MayStop(), "server-3.global has a certificate that expired on 2020-01-02T00:00:00Z; region global has no server to spare")
-		assert.Equal(t, end, seen.Regions[0].Servers[2].CertificateEnd)
+	} {
+		t.Run(fmt.Sprint(test.agent, " connects=", test.connects), func(t *testing.T) {
+			sample.OneIn(t, 2)
+			client, err := nomad.NewClient(nomad.WithAddress(cluster.URL(test.agent)), nomad.WithTLS(nomad.TLS{SkipVerify: test.connects}))
+			require.NoError(t, err)
+			seen, err := survey.Look(t.Context(), []*nomad.Client{client}, address, survey.WithHealth(), survey.WithTimeout(time.Hour), survey.WithPatience(time.Hour))
+			client.Close()
+			require.NoError(t, err)
+			assert.EqualError(t, seen.MayStop(), "server-3.global has a certificate that expired on 2020-01-02T00:00:00Z; region global has no server to spare")
+			assert.Equal(t, end, seen.Regions[0].Servers[2].CertificateEnd)
+		})
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/agentconn"
 	"github.com/nomad-go/nomad/internal/reach"
 	"github.com/nomad-go/nomad/internal/show"
 	"github.com/nomad-go/nomad/internal/surveyopts"
@@ -175,5 +176,5 @@ func (obs observation) hasErrorResponse() bool { return obs.client != nil && isA
 // hasFailedHandshake reports whether something speaks TLS at the address, but one side has rejected
 // the other's certificate.
 func (obs observation) hasFailedHandshake() bool {
-	return rejectedCertificate(obs.err) != nil || reach.IsTLSAlert(obs.err)
+	return rejectedCertificate(obs.err) != nil || agentconn.IsTLSAlert(obs.err)
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
-	"os"
 	"reflect"
 	"runtime"
 	"slices"
@@ -24,6 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/survey"
 )
@@ -448,7 +448,7 @@ func TestPanics(t *testing.T) {
 // TestManyServers surveys a large pool, in which each server lists all others.
 func TestManyServers(t *testing.T) {
 	n := 100
-	if os.Getenv("NOMAD_TEST_ALL") != "" {
+	if sample.All() {
 		n = 300
 	}
 	cluster := nomadtest.NewCluster(nomadtest.Servers(n))
@@ -743,12 +743,4 @@ func TestShortDeadlineBesideServerThatHasLeft(t *testing.T) {
 		assert.True(t, report.OK())
 		assert.Equal(t, 500*time.Millisecond, time.Since(began))
 	})
-}
-
-// sample returns the first of some slow cases, or all of them if NOMAD_TEST_ALL is set.
-func sample[T any](cases []T) []T {
-	if os.Getenv("NOMAD_TEST_ALL") == "" {
-		return cases[:1]
-	}
-	return cases
 }

@@ -6,13 +6,13 @@ import (
 	"flag"
 	"log/slog"
 	"math/rand/v2"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -85,7 +85,7 @@ func TestRandomFailures(t *testing.T) {
 	defer func(usual time.Duration) { *interval = usual }(*interval)
 	*interval = time.Minute
 	seeds := uint64(1)
-	if os.Getenv("NOMAD_TEST_ALL") != "" {
+	if sample.All() {
 		seeds = 5
 	}
 	for seed := range seeds {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 	"github.com/nomad-go/nomad/watch"
 )
@@ -37,7 +38,7 @@ func TestFewConnections(t *testing.T) {
 	} {
 		name := fmt.Sprintf("%d goroutines and an agent that responds after %v: no call fails, and there are %d to %d connections",
 			test.goroutines, test.takes, test.least, test.most)
-		if !everything() && test.goroutines > 1000 {
+		if !sample.All() && test.goroutines > 1000 {
 			continue
 		}
 		inBubble(t, name, func(t *testing.T) {
@@ -135,7 +136,7 @@ func TestAfterBurst(t *testing.T) {
 // TestChance has what the scheduler of a busy machine decides. It must cost neither a second connection nor a response.
 func TestChance(t *testing.T) {
 	calls := 200
-	if everything() {
+	if sample.All() {
 		calls = 1000
 	}
 	inBubble(t, "one call makes one connection", func(t *testing.T) {
@@ -162,7 +163,7 @@ func TestChance(t *testing.T) {
 // is full lose some of their first ones: it closes the connection without a byte, as it would after it has acted.
 func TestSharedAgent(t *testing.T) {
 	for processes, difference := range map[int]float64{8: 1.2, 20: 2} { // between those that get the most and the least
-		if !everything() && processes > 8 {
+		if !sample.All() && processes > 8 {
 			continue
 		}
 		name := fmt.Sprintf("%d x 64 goroutines: no call fails, all get about the same, and newcomers get in within seconds", processes)

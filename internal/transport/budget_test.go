@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -109,7 +110,7 @@ func TestBlockingQueriesLeaveBudget(t *testing.T) {
 // TestOutageOfManyReads has far more reads than the budget has retries, which all fail at the same moment. They are all answered.
 func TestOutageOfManyReads(t *testing.T) {
 	reads := 300 // That is three times the retry budget.
-	if everything() {
+	if sample.All() {
 		reads = 1000
 	}
 	for _, lasts := range []time.Duration{time.Millisecond, 12 * time.Second} {
@@ -137,7 +138,7 @@ func TestFailureOfOthers(t *testing.T) {
 		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(429, "rate limited")},
 		{&nomad.Request{Path: "/v1/nodes"}, nomadtest.Status(503, "")},
 	}
-	if !everything() {
+	if !sample.All() {
 		rows = rows[:2] // These are another region and another kind of resource.
 	}
 	for _, row := range rows {
@@ -319,7 +320,7 @@ func TestFullAgentDoesNotBypassBudget(t *testing.T) {
 		"500 of a proxy": unmarked(500, lostLeader),
 		"503 of Nomad":   marked(503, ""),
 	}
-	if everything() {
+	if sample.All() {
 		faults["503 of a proxy"] = nomadtest.Status(503, "")
 		faults["refused token"] = marked(500, "ACL token not found")
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -110,7 +111,7 @@ func TestClientAgentHidesNoAnswerOfServers(t *testing.T) {
 	}
 	for i, faultName := range slices.Sorted(maps.Keys(faults)) {
 		for j, callName := range slices.Sorted(maps.Keys(calls)) {
-			if !everything() && j != i%len(calls) {
+			if !sample.All() && j != i%len(calls) {
 				continue // The sample has one call for each fault.
 			}
 			t.Run(faultName+"/"+callName, func(t *testing.T) {

@@ -17,6 +17,16 @@ func Sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
+// IsClosed reports whether a channel has been closed, without waiting for that.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
 // Ended returns the error for a wait whose context has ended. It wraps the context's error, its cause,
 // and the last reason for waiting.
 func Ended(ctx context.Context, reason error) error {

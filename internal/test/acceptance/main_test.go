@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,10 +17,6 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
-
-// everything is whether the long matrices run whole. Without it one case of several does. Tests have to ask for the variable while
-// they run: go test then knows that a cached result depends on it.
-func everything() bool { return os.Getenv("NOMAD_TEST_ALL") != "" }
 
 // inBubble runs a subtest in simulated time. Its agents are in memory, so that a busy machine changes nothing.
 func inBubble(t *testing.T, name string, test func(*testing.T)) {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/nomad-go/nomad/internal/memnet"
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -77,7 +78,7 @@ func TestAdviceWithoutTLSName(t *testing.T) {
 		{"client-1", "bundle -o - -duration 0 -pprof-duration 0"},
 		{"client-1", "exporter -once"},
 	} {
-		if !everything() && i%3 != 1 {
+		if !sample.All() && i%3 != 1 {
 			continue
 		}
 		t.Run(c.line, func(t *testing.T) {

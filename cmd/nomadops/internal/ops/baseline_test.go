@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -70,7 +71,7 @@ func TestManyUnknownSettings(t *testing.T) {
 }
 
 func TestLimitOfBaseline(t *testing.T) {
-	if testing.Short() || !everything() {
+	if !sample.All() {
 		t.Skip("it encodes and decodes 64 MiB several times; set NOMAD_TEST_ALL")
 	}
 	synctest.Test(t, func(t *testing.T) { // The length of the file's timestamp must not change.

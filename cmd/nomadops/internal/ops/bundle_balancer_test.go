@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -27,8 +28,9 @@ func TestBundleKeepsOnlyTheServersOwnFiles(t *testing.T) {
 		"monitor_export.log": "/v1/agent/monitor/export",
 		"none":               "",
 	}
-	for wrongFile, endpoint := range sample(endpoints) {
+	for wrongFile, endpoint := range endpoints {
 		t.Run(wrongFile, func(t *testing.T) {
+			sample.OneIn(t, 3)
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(3), nomadtest.LogFile(), nomadtest.Debug())
 				logNames(cluster)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -53,8 +54,9 @@ func repeatTo(kib int, word string) string {
 // assertBundledJournals checks that the bundle of each journal has no HIDDEN, and every SHOWN.
 func assertBundledJournals(t *testing.T, journals map[string]string) {
 	t.Helper()
-	for name, journal := range sample(journals) {
+	for name, journal := range journals {
 		t.Run(name, func(t *testing.T) {
+			sample.OneIn(t, 3)
 			synctest.Test(t, func(t *testing.T) {
 				agent := nomadtest.New(t, nomadtest.Debug()).Agent("server-1")
 				setJournal(agent, &journal)

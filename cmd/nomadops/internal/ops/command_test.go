@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -208,7 +209,7 @@ func TestCommonFlags(t *testing.T) {
 		}
 		isTried[sub] = true
 		for j, name := range names {
-			if !everything() && (i+j)%4 != 0 {
+			if !sample.All() && (i+j)%4 != 0 {
 				continue
 			}
 			t.Run(row.line+"/"+name, func(t *testing.T) {

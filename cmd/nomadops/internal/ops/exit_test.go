@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad/internal/test/acceptance/testkit"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -157,7 +158,7 @@ func TestEarlyEnd(t *testing.T) {
 	for _, e := range earlyEnds {
 		delete(untested, strings.Fields(e.args)[0])
 		t.Run(e.args+"/signal", func(t *testing.T) { synctest.Test(t, e.testSignal) })
-		for name, test := range sample(map[string]struct {
+		for name, test := range map[string]struct {
 			isStderr bool
 			err      error
 			want     int
@@ -166,11 +167,12 @@ func TestEarlyEnd(t *testing.T) {
 			"closed stderr": {true, syscall.EPIPE, e.closedStderr},
 			"full stdout":   {false, errFull, e.fullStdout},
 			"full stderr":   {true, errFull, e.fullStderr},
-		}) {
+		} {
 			if test.want == unwritten {
 				continue
 			}
 			t.Run(e.args+"/"+name, func(t *testing.T) {
+				sample.OneIn(t, 3)
 				synctest.Test(t, func(t *testing.T) { e.testBrokenOutput(t, test.isStderr, test.err, test.want) })
 			})
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
+	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
@@ -207,7 +208,7 @@ func TestAlerts(t *testing.T) {
 	}
 	t.Parallel()
 	args := []string{"test", "rules", "../../dashboard_test.yml"}
-	if everything() {
+	if sample.All() {
 		args = append(args, "../../alerts_test.yml", "../../alerts_slow_test.yml")
 	}
 	out, err := exec.CommandContext(t.Context(), "promtool", args...).CombinedOutput()

@@ -4,9 +4,10 @@ package corpus
 import (
 	"flag"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"testing"
+
+	"github.com/nomad-go/nomad/internal/test/sample"
 )
 
 // F is a testing.F that go test also runs with changed seeds. For go test -fuzz, which finds its own, it is a testing.F.
@@ -28,7 +29,7 @@ func (f *F) Add(args ...any) {
 func (f *F) Fuzz(test any) {
 	f.Helper()
 	count := 100
-	if os.Getenv("NOMAD_TEST_ALL") != "" {
+	if sample.All() {
 		count = 1000
 	}
 	if flag.Lookup("test.fuzz").Value.String() != "" {
