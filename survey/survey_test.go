@@ -53,62 +53,67 @@ type roundTripper func(*http.Request) (*http.Response, error)
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 func TestRun(t *testing.T) {
-	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	cluster := nomadtest.NewCluster(nomadtest.Servers(5), nomadtest.ACLs())
-	defer cluster.Close()
-	client := cluster.Client("server-1", nomad.WithRetries(0))
-	opts := []survey.Option{urls(cluster), survey.WithTimeout(2 * time.Second)}
+	synctest.Test(t, func(t *testing.T) {
+		cluster := nomadtest.New(t, nomadtest.Servers(5), nomadtest.ACLs())
+		for _, agent := range cluster.Agents() {
+			agent.Inject(nomadtest.Delay(time.Millisecond))
+		}
+		client := cluster.Client("server-1", nomad.WithRetries(0))
+		opts := []survey.Option{urls(cluster), survey.WithTimeout(2 * time.Second)}
 
-	report, err := survey.Run(t.Context(), client, opts...)
-	require.NoError(t, err)
-	assert.True(t, report.OK())
-	assert.Len(t, report.Members, 5)
-	assert.Empty(t, report.Disagreements)
-	assert.Empty(t, report.Unreachable())
-	for i, s := range report.Servers {
-		assert.Equal(t, fmt.Sprintf("server-%d.global", i+1), s.Member.Name)
-		assert.Equal(t, 5, s.Sees)
-		assert.True(t, s.Healthy() && s.Reachable())
-		assert.Equal(t, "2.0.5", s.Build)
-		assert.Equal(t, cluster.Leader().RPCAddr(), s.Leader)
-		assert.Equal(t, cluster.Agents()[i].URL(), s.Address)
-		assert.Positive(t, s.Duration)
-	}
+		report, err := survey.Run(t.Context(), client, opts...)
+		require.NoError(t, err)
+		assert.True(t, report.OK())
+		assert.Len(t, report.Members, 5)
+		assert.Empty(t, report.Disagreements)
+		assert.Empty(t, report.Unreachable())
+		for i, s := range report.Servers {
+			assert.Equal(t, fmt.Sprintf("server-%d.global", i+1), s.Member.Name)
+			assert.Equal(t, 5, s.Sees)
+			assert.True(t, s.Healthy() && s.Reachable())
+			assert.Equal(t, "2.0.5", s.Build)
+			assert.Equal(t, cluster.Leader().RPCAddr(), s.Leader)
+			assert.Equal(t, cluster.Agents()[i].URL(), s.Address)
+			assert.Positive(t, s.Duration)
+		}
 
-	// Each server has another problem: stopped, stalled, left, partitioned, or refusing.
-	cluster.Agent("server-2").Stop()
-	cluster.Agent("server-3").Inject(nomadtest.Stall())
-	cluster.Agent("server-4").Leave()
-	cluster.Partition("server-5")
-	cluster.Agent("server-1").Inject(nomadtest.Status(http.StatusForbidden, "Permission denied"), nomadtest.On("members"))
-	var progress []string
-	opts = append(opts, survey.WithProgress(func(done, total int, s survey.Server) {
-		progress = append(progress, fmt.Sprintf("%d of %d", done, total))
-		assert.NotEmpty(t, s.Address)
-		assert.Positive(t, s.Duration)
-	}))
-	viaFive, err := client.With(nomad.WithAddress(cluster.URL("server-5")))
-	require.NoError(t, err)
-	report, err = survey.Run(t.Context(), viaFive, opts...)
-	require.NoError(t, err)
-	assert.False(t, report.OK())
-	assert.Equal(t, []string{"1 of 4", "2 of 4", "3 of 4", "4 of 4"}, progress, "server-4 has left")
-	require.Len(t, report.Unreachable(), 2)
-	assert.Equal(t, "server-2.global", report.Unreachable()[0].Member.Name)
-	assert.Equal(t, "server-3.global", report.Unreachable()[1].Member.Name)
-	assert.ErrorIs(t, report.Unreachable()[1].Err, context.DeadlineExceeded)
-	denied, alone := report.Servers[0], report.Servers[3]
-	assert.ErrorIs(t, denied.Err, nomad.ErrPermissionDenied)
-	assert.True(t, denied.Reachable() && !denied.Healthy())
-	assert.NoError(t, alone.Err)
-	assert.False(t, alone.Healthy(), "the server has no leader")
-	assert.Empty(t, alone.Leader)
-	assert.Empty(t, report.Disagreements, "only one server responds")
-	encoded, err := json.Marshal(report)
-	require.NoError(t, err)
-	for _, text := range []string{fmt.Sprintf("%v %+v %#v", report, *report, *report), string(encoded)} {
-		assert.NotContains(t, text, nomadtest.ManagementToken)
-	}
+		// Each server has another problem: stopped, stalled, left, partitioned, or refusing.
+		cluster.Agent("server-2").Stop()
+		cluster.Agent("server-3").Inject(nomadtest.Stall())
+		cluster.Agent("server-4").Leave()
+		cluster.Partition("server-5")
+		cluster.Agent("server-1").Inject(nomadtest.Status(http.StatusForbidden, "Permission denied"), nomadtest.On("members"))
+		var progress []string
+		opts = append(opts, survey.WithProgress(func(done, total int, s survey.Server) {
+			progress = append(progress, fmt.Sprintf("%d of %d", done, total))
+			assert.NotEmpty(t, s.Address)
+			if s.Member.Name != "server-2.global" { // A refused connection takes no simulated time.
+				assert.Positive(t, s.Duration)
+			}
+		}))
+		viaFive, err := client.With(nomad.WithAddress(cluster.URL("server-5")))
+		require.NoError(t, err)
+		report, err = survey.Run(t.Context(), viaFive, opts...)
+		require.NoError(t, err)
+		assert.False(t, report.OK())
+		assert.Equal(t, []string{"1 of 4", "2 of 4", "3 of 4", "4 of 4"}, progress, "server-4 has left")
+		require.Len(t, report.Unreachable(), 2)
+		assert.Equal(t, "server-2.global", report.Unreachable()[0].Member.Name)
+		assert.Equal(t, "server-3.global", report.Unreachable()[1].Member.Name)
+		assert.ErrorIs(t, report.Unreachable()[1].Err, context.DeadlineExceeded)
+		denied, alone := report.Servers[0], report.Servers[3]
+		assert.ErrorIs(t, denied.Err, nomad.ErrPermissionDenied)
+		assert.True(t, denied.Reachable() && !denied.Healthy())
+		assert.NoError(t, alone.Err)
+		assert.False(t, alone.Healthy(), "the server has no leader")
+		assert.Empty(t, alone.Leader)
+		assert.Empty(t, report.Disagreements, "only one server responds")
+		encoded, err := json.Marshal(report)
+		require.NoError(t, err)
+		for _, text := range []string{fmt.Sprintf("%v %+v %#v", report, *report, *report), string(encoded)} {
+			assert.NotContains(t, text, nomadtest.ManagementToken)
+		}
+	})
 }
 
 func TestViewsThatDiffer(t *testing.T) {

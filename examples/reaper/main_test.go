@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/internal/test/sample"
 	"github.com/nomad-go/nomad/nomadtest"
@@ -171,14 +173,21 @@ func TestHelp(t *testing.T) {
 // TestOnce ends at once if no server has failed, and when someone else has pruned the one that had.
 func TestOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		*once = true
-		defer func() { *once = false }()
+		setFlag(t, once, true)
+		setFlag(t, after, 10*time.Minute)
 		cluster := nomadtest.New(t, nomadtest.Servers(3))
-		client := cluster.Client("server-1")
-		agent := client.Agent
-		run(t.Context(), agent, client)
+		server := cluster.Agent("server-1")
+		client := server.Client()
+		began := time.Now()
+		assert.NoError(t, run(t.Context(), client.Agent, client))
+		assert.Zero(t, time.Since(began), "no server has failed")
+
 		cluster.Agent("server-3").Stop()
-		time.AfterFunc(time.Minute, func() { agent.ForceLeave(t.Context(), "server-3.global", nomad.RemoveFromMembers()) })
-		run(t.Context(), agent, client)
+		time.AfterFunc(time.Minute, func() {
+			assert.NoError(t, cluster.Client("server-2").Agent.ForceLeave(t.Context(), "server-3.global", nomad.RemoveFromMembers()))
+		})
+		assert.NoError(t, run(t.Context(), client.Agent, client))
+		assert.WithinRange(t, time.Now(), began.Add(time.Minute), began.Add(2*time.Minute), "it ends soon after the prune")
+		assert.Empty(t, forcedToLeave(server))
 	})
 }

@@ -20,6 +20,9 @@ type lifetime struct {
 // lifetimes holds the latest lifetime of each address, even if it has ended. It is guarded by mu.
 var lifetimes = map[string]*lifetime{}
 
+// InBubble reports whether the caller runs in a testing/synctest bubble.
+func InBubble() bool { return currentBubble() != "" }
+
 // beginLifetime gives an address a new context if the caller is in a bubble, unless the address still
 // has one there. The caller must hold mu.
 func beginLifetime(address string) {

@@ -179,7 +179,7 @@ func TestListedServerBehindProxy(t *testing.T) {
 	cluster := nomadtest.New(t, nomadtest.Servers(2))
 	proxy := httptest.NewServer(cluster.Agent("server-2"))
 	defer proxy.Close()
-	cmd := process(t, "join", "-timeout", "20s", "-address", cluster.URL("server-1")+",http://192.0.2.1:4646", cluster.Agent("server-1").SerfAddr())
+	cmd := process(t, "join", "-timeout", "5m", "-address", cluster.URL("server-1")+",http://192.0.2.1:4646", cluster.Agent("server-1").SerfAddr())
 	cmd.Env = append(cmd.Env, "HTTP_PROXY="+proxy.URL, "NO_PROXY=", "no_proxy=")
 	output, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", output)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/nomad-go/nomad/internal/memnet"
 	"github.com/nomad-go/nomad/internal/wait"
 	"github.com/nomad-go/nomad/nomadtest"
 )
@@ -14,7 +15,7 @@ import (
 // newDemoCluster starts the simulated cluster for -demo. So that there is something to find,
 // server-3 is down, and server-4 has a setting that differs from the other servers.
 func newDemoCluster() *nomadtest.Cluster {
-	cluster := nomadtest.NewCluster(
+	options := []nomadtest.Option{
 		nomadtest.Servers(3),
 		nomadtest.Servers(1, nomadtest.Config("Server.RaftMultiplier", 5)),
 		nomadtest.Servers(1),
@@ -25,7 +26,11 @@ func newDemoCluster() *nomadtest.Cluster {
 		nomadtest.LogFile(),
 		nomadtest.GossipKey(randomGossipKey()),
 		nomadtest.Config("Server.RaftMultiplier", 1),
-	)
+	}
+	if memnet.InBubble() { // Real sockets would stop the simulated time of a test.
+		options = append(options, nomadtest.InMemoryNetwork())
+	}
+	cluster := nomadtest.NewCluster(options...)
 	cluster.Agent("server-3").Stop()
 	return cluster
 }
