@@ -22,7 +22,7 @@ import (
 	"github.com/nomad-go/nomad/nomadtest"
 )
 
-var sequenceSeeds = flag.Int("seeds", 0, "the number of seeds for TestSequences; 0 means 60, or 15 with -short")
+var sequenceSeeds = flag.Int("seeds", 0, "the number of seeds for TestSequences; 0 means 15, or 60 with NOMAD_TEST_ALL")
 
 // TestSequences makes random sequences of changes to a cluster. It plays each one twice: once with
 // requests that check the cluster after every step, and once without any request. Both must end in
