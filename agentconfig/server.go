@@ -21,7 +21,8 @@ type Server struct {
 	OIDCIssuer          Endpoint      // issuer of workload identities; empty for no OIDC discovery (since 1.7)
 
 	// Replaced by ServerJoin in 0.10. If RetryJoin is set, a server moves RetryJoin,
-	// RetryMaxAttempts and RetryInterval into ServerJoin, and reports them as zero here.
+	// RetryMaxAttempts and RetryInterval into ServerJoin, and reports them as zero here. Nomad 2.1
+	// has dropped all four settings from the server block.
 	StartJoin        []Endpoint    // as in ServerJoin
 	RetryJoin        []Endpoint    // as in ServerJoin
 	RetryMaxAttempts int           // as in ServerJoin

@@ -104,7 +104,7 @@ func testOperations(t *testing.T, options realcluster.Options) {
 			return memberStatuses(t, leader)[name] != nomad.StatusAlive
 		})
 
-		if memberStatuses(t, leader)[name] == nomad.StatusFailed { // Since Nomad 2.0, it stays failed.
+		if memberStatuses(t, leader)[name] == nomad.StatusFailed { // In some versions of Nomad, it stays failed.
 			require.NoError(t, leader.Agent.ForceLeave(t.Context(), name))
 		}
 		eventually(t, "all servers list "+name+" as left", func() bool {

@@ -679,7 +679,7 @@ func TestRunWithRefusedToken(t *testing.T) {
 	assert.ErrorContains(t, report.Servers[1].Err, "not accepting requests yet")
 }
 
-// Before Nomad 2.0, a server that is dead or cut off is listed as left.
+// In many versions of Nomad, a server that is dead or cut off is listed as left.
 func TestServerThatIsListedAsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := nomadtest.New(t, nomadtest.Servers(3, nomadtest.Expect(3)))
