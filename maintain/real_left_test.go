@@ -68,6 +68,22 @@ func TestOnRealServersRemovedServerStaysOut(t *testing.T) {
 	}
 }
 
+// The leader would take the vote from a server that has the ID of a member which has left.
+func TestSlowJoinReportsRenamedServer(t *testing.T) {
+	c := startReal(t, true)
+	servers := c.bootstrapLeavers()
+	first, returning := servers[0], servers[2]
+	c.requireVoters(first, 3)
+	returning.Stop()
+	c.awaitStatus(first, returning, nomad.StatusLeft)
+	require.NoError(t, returning.Rename("renamed"))
+	c.startAgain(returning)
+
+	err := maintain.Join(within(t, time.Minute), c.listing(servers...), serfAddrs(servers[1]), c.logging())
+	require.ErrorIs(t, err, nomad.ErrConflict)
+	assert.ErrorContains(t, err, "renamed.global")
+}
+
 // The test follows the advice for a server with another name at the address of a member that has left.
 func TestSlowAdviceForNamelessServer(t *testing.T) {
 	c := startReal(t, true)
