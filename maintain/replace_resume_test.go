@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -144,5 +145,41 @@ func TestReplaceNeedsPresentServer(t *testing.T) {
 		require.ErrorIs(s.t, err, nomad.ErrUnavailable)
 		assert.ErrorContains(s.t, err, "run Replace again with the address of a present one")
 		assert.NotContains(s.t, err.Error(), useDiscovery)
+	})
+}
+
+// The machine of an interrupted run joins by itself while the next run waits.
+func TestReplaceWaitsForServerThatJoinsLate(t *testing.T) {
+	inSetUps(t, "", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		var joinedAt atomic.Pointer[time.Time]
+		time.AfterFunc(25*time.Second, func() {
+			s.start(s.newIP())
+			joinedAt.Store(new(time.Now()))
+		})
+		plan := p.plan()
+		plan.Destroy = func(context.Context, nomad.Member) error { return errInterrupted }
+		require.ErrorIs(s.t, maintain.Replace(within(s.t, time.Hour), s.client, "global", plan), errInterrupted)
+		assert.Empty(s.t, p.created)
+		assert.GreaterOrEqual(s.t, time.Since(*joinedAt.Load()), 30*time.Second)
+	})
+}
+
+// Before Nomad 2.1, the removal is the first step that needs agent:write.
+func TestReplaceResumesWithAnotherToken(t *testing.T) {
+	inSetUps(t, "", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		var refusals []*nomadtest.Injection
+		for _, server := range append(s.old[1:3:3], p.addSpare()) {
+			refusals = append(refusals, server.Inject(refusal, nomadtest.On(forceLeave)))
+		}
+		err := p.run(10*time.Minute, p.plan())
+		require.ErrorIs(s.t, err, nomad.ErrPermissionDenied)
+		assert.ErrorContains(s.t, err, "run Replace again with a token that has")
+		for _, refusal := range refusals {
+			refusal.Remove()
+		}
+		require.NoError(s.t, p.run(10*time.Minute, p.plan()))
+		p.assertReplaced()
 	})
 }
