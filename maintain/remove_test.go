@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -458,5 +459,37 @@ func TestRemoveServerThatIsReplacedMeanwhile(t *testing.T) {
 		}, nomadtest.On("/v1/status/peers"), nomadtest.Times(1))
 		assert.ErrorContains(t, maintain.Remove(t.Context(), leader.Client(), dead.Name, urls(cluster)), "has been replaced by heir.global")
 		assert.Equal(t, []string{"server-1"}, receivers(cluster, forceLeave))
+	})
+}
+
+// The server to remove no longer responds, but gossip lists it as alive, so Remove waits.
+func TestRemoveWhoseAgentFails(t *testing.T) {
+	inSetUps(t, "two_slow_503s", fiveServers, []setUp{oneServer}, func(s *site) {
+		s.old[1].Inject(nomadtest.Reset())
+		time.AfterFunc(40*time.Second, s.old[1].Stop)
+		var requests atomic.Int32
+		began := time.Now()
+		s.old[0].Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if time.Since(began) >= 10*time.Second && requests.Add(1) <= 2 {
+				slow503(w)
+				return
+			}
+			next(w, r)
+		}, nomadtest.On("members"))
+		require.NoError(s.t, maintain.Remove(within(s.t, 10*time.Minute), s.client, s.old[1].MemberName()))
+		assert.Greater(s.t, requests.Load(), int32(2))
+	})
+	inSetUps(t, "for_good", threeServers, []setUp{oneServer}, func(s *site) {
+		s.old[1].Inject(nomadtest.Reset())
+		time.AfterFunc(15*time.Second, s.old[0].Stop)
+		began := time.Now()
+		assert.ErrorContains(s.t, maintain.Remove(within(s.t, time.Hour), s.client, s.old[1].MemberName()), useDiscovery)
+		assert.InDelta(s.t, 120, time.Since(began).Seconds(), 10)
+	})
+	inSetUps(t, "from_the_start", threeServers, []setUp{oneServer}, func(s *site) {
+		s.old[0].Stop()
+		began := time.Now()
+		assert.ErrorContains(s.t, maintain.Remove(within(s.t, time.Hour), s.client, s.old[0].MemberName()), useDiscovery)
+		assert.Less(s.t, time.Since(began), 10*time.Second)
 	})
 }
