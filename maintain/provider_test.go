@@ -135,6 +135,23 @@ func (p *provider) reusingPlan() maintain.Plan {
 	return plan
 }
 
+// planWith returns a Plan whose servers boot at once, and calls prepare for each of them before its
+// join. It calls prepare for the site's present agents too.
+func (p *provider) planWith(prepare func(*nomadtest.Agent)) maintain.Plan {
+	for _, a := range p.Agents() {
+		prepare(a)
+	}
+	plan := p.plan()
+	plan.Create = func(_ context.Context, old nomad.Member) (string, error) {
+		if p.created[old.Name] == "" {
+			p.created[old.Name] = p.newIP()
+			prepare(p.start(p.created[old.Name], p.image...))
+		}
+		return p.created[old.Name] + ":4648", nil
+	}
+	return plan
+}
+
 // collectReasons returns an option that appends each reason for waiting to a log.
 func collectReasons(log *strings.Builder) survey.Option {
 	return survey.WithOnWait(func(reason error) { log.WriteString(reason.Error() + "\n") })

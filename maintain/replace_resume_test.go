@@ -163,6 +163,61 @@ func TestReplaceWaitsForServerThatJoinsLate(t *testing.T) {
 		assert.Empty(s.t, p.created)
 		assert.GreaterOrEqual(s.t, time.Since(*joinedAt.Load()), 30*time.Second)
 	})
+	inSetUps(t, "beside_a_dead_server", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		s.old[0].Stop()
+		time.AfterFunc(84*time.Second, func() { s.start(s.newIP()) })
+		require.ErrorIs(s.t, maintain.Replace(within(s.t, 110*time.Second), s.client, "global", p.plan()), context.DeadlineExceeded)
+		assert.Len(s.t, statuses(s.t, s.old[1]), 4, "its replacement was not up for 30 s")
+	})
+}
+
+// A run is interrupted after its first replacement, and the first listed address then goes to a server
+// of another cluster. The other two listed servers still respond.
+func TestReplaceResumesBesideAnotherCluster(t *testing.T) {
+	reuseAddress := func(p *provider, prefix string) *nomadtest.Cluster {
+		p.addSpare()
+		p.retire(p.old[0])
+		other := nomadtest.NewCluster(nomadtest.Servers(3, nomadtest.Names(prefix+"-1", prefix+"-2", prefix+"-3")), nomadtest.InMemoryNetwork())
+		p.t.Cleanup(other.Close)
+		for i, ip := range []string{"10.0.0.1", "10.0.0.101", "10.0.0.102"} {
+			p.plug(ip, func() *nomadtest.Agent { return other.Agents()[i] })
+		}
+		p.connect(other.Agents()[0], p.old[1], p.old[2])
+		return other
+	}
+	for _, prefix := range []string{"staging", "server-of-staging"} { // The Plan calls the second kind old.
+		inSetUps(t, prefix, threeServers, []setUp{allServers, allDiscovers}, func(s *site) {
+			p := newProvider(s)
+			reuseAddress(p, prefix)
+			err := p.run(10*time.Minute, p.plan())
+			require.ErrorIs(s.t, err, nomad.ErrConflict)
+			assert.ErrorContains(s.t, err, "no server was replaced: the Client's addresses lead to two clusters")
+			assert.Len(s.t, p.created, 1)
+		})
+	}
+	inSetUps(t, "it_refuses_the_token", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		reuseAddress(p, "staging").Agents()[0].Inject(refusal, nomadtest.On("members", "self"))
+		require.NoError(s.t, p.run(time.Hour, p.plan()))
+		assert.Equal(s.t, 2, p.destroyed)
+	})
+	inSetUps(t, "another_region_is_none", threeServers, listOnly, func(s *site) {
+		eu := s.addRegion(threeServers)
+		s.connect(s.old[0], s.old[1], s.old[2], eu[0], s.Agent("client-1"))
+		s.Agent("client-1").Inject(nomadtest.Status(http.StatusServiceUnavailable, "<html>503</html>"))
+		p := newProvider(s)
+		require.NoError(s.t, p.run(time.Hour, p.plan()))
+		assert.Equal(s.t, 3, p.destroyed)
+	})
+	inSetUps(t, "an_empty_server_is_none", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		ip := s.newIP()
+		p.created["server-1.global"] = ip
+		s.connect(s.old[0], s.old[1], s.old[2], s.start(ip, nomadtest.Unjoined()))
+		require.NoError(s.t, p.run(time.Hour, p.plan()))
+		p.assertReplaced()
+	})
 }
 
 // Before Nomad 2.1, the removal is the first step that needs agent:write.
