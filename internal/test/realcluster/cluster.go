@@ -130,6 +130,10 @@ type Unjoined struct {
 	IP     string // by default, a new address
 	ID     string // by default, a new server ID
 	Leaves bool   // whether Stop makes it leave the gossip pool
+
+	// Image is the data directory of a stopped server. Unless it is empty, the new server starts with a
+	// copy of that server's Raft log, but with an ID of its own.
+	Image string
 }
 
 // AddUnjoined starts a server that is not a member of the cluster, and waits until it responds.
@@ -156,6 +160,9 @@ func (c *Cluster) add(role nomad.Role, unjoined *Unjoined) (*Agent, error) {
 	if unjoined != nil {
 		a.Name = cmp.Or(unjoined.Name, a.Name)
 		a.IP = cmp.Or(unjoined.IP, a.IP)
+		if err := a.copyLog(unjoined.Image); err != nil {
+			return nil, err
+		}
 	}
 	if err := a.configure(n); err != nil {
 		return nil, err
