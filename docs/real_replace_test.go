@@ -122,6 +122,8 @@ func (r *realRoll) finish() string {
 	output, err := r.run(nil)
 	require.NoError(r.t, err)
 	r.t.Log("the last run took", time.Since(began))
+	assert.True(r.t, strings.HasSuffix(output, "finished: all servers are new and healthy\n"), "the last line")
+	assert.NotRegexp(r.t, "WithUnchecked|give its address as|start it, or", output)
 
 	r.connect(r.t)
 	var created []*realcluster.Agent
