@@ -45,6 +45,7 @@ type agent struct {
 	conns  atomic.Int64             // the number of open connections
 
 	nodeLacksTLS bool // whether the node advertises plain HTTP although the agent has TLS
+	nodeHasTLS   bool // whether the node advertises TLS although the agent has none
 	lookupStatus int  // if not 0, the status with which it refuses to read the node
 
 	mu       sync.Mutex
@@ -106,7 +107,7 @@ func (a *agent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/v1/node/node" && a.lookupStatus != 0:
 		w.WriteHeader(a.lookupStatus)
 	case path == "/v1/node/node":
-		json.NewEncoder(w).Encode(api.Node{ID: "node", HTTPAddr: a.node, TLSEnabled: r.TLS != nil && !a.nodeLacksTLS})
+		json.NewEncoder(w).Encode(api.Node{ID: "node", HTTPAddr: a.node, TLSEnabled: a.nodeHasTLS || r.TLS != nil && !a.nodeLacksTLS})
 	case path == "/v1/job/missing":
 		http.Error(w, "job not found", http.StatusNotFound)
 	case path == "/v1/job/slow":

@@ -1,7 +1,10 @@
 package failover_test
 
 import (
+	"context"
 	"crypto/tls"
+	"encoding/pem"
+	"errors"
 	"net"
 	"net/http"
 	"os"
@@ -48,6 +51,25 @@ func askNode(t *testing.T, client *api.Client) {
 	}
 }
 
+// serveSocket lets an agent listen on a unix socket too, as it does in a task, and returns that address.
+func (a *agent) serveSocket(t *testing.T) string {
+	if runtime.GOOS == "windows" {
+		t.Skip("a task has no socket on Windows")
+	}
+	folder, err := os.MkdirTemp("", "") // t.TempDir can be too long for the path of a socket.
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(folder) })
+	socket, err := net.Listen("unix", filepath.Join(folder, "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	go a.Config.Serve(socket)
+	t.Cleanup(func() { socket.Close() })
+	return "unix://" + socket.Addr().String()
+}
+
 func TestNodesFollowRuleAboutProxy(t *testing.T) {
 	if !inOwnProcess(t) {
 		return
@@ -74,24 +96,60 @@ func TestNodesFollowRuleAboutProxy(t *testing.T) {
 	}
 
 	if runtime.GOOS != "windows" {
-		folder, err := os.MkdirTemp("", "") // t.TempDir can be too long for the path of a socket.
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer os.RemoveAll(folder)
-		socket, err := net.Listen("unix", filepath.Join(folder, "s"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		go first.Config.Serve(socket)
-		defer socket.Close()
-		askNode(t, newClient(t, &api.Config{Address: "unix://" + socket.Addr().String(), SecretID: "identity"}))
+		askNode(t, newClient(t, &api.Config{Address: first.serveSocket(t), SecretID: "identity"}))
 		requireNoProxy("a task's socket")
 	}
 
 	cat(t, newClient(t, &api.Config{Address: "http://nomad.invalid:4646", SecretID: "token"}))
 	if r := proxy.last("/cat/alloc"); r == nil || r.Host != first.node {
 		t.Errorf("the agent is behind the proxy, which got %v; want the request to the node too", r)
+	}
+}
+
+// The node's name cannot be resolved, so the agent has to serve each request. A proxy would take it instead.
+func TestTaskUsesNoProxyForNamedNode(t *testing.T) {
+	if !inOwnProcess(t) {
+		return
+	}
+	proxy, first := startAgent(t), startAgent(t)
+	t.Setenv("HTTP_PROXY", proxy.URL)
+	t.Setenv("NO_PROXY", "")
+	t.Setenv("no_proxy", "")
+	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("this test has no name server")
+	}}
+	first.node = "node-1.invalid:4646"
+	client := newClient(t, &api.Config{Address: first.serveSocket(t), SecretID: "identity"})
+	if err := openLog(client); err != nil {
+		t.Error(err)
+	}
+	cat(t, client)
+	exec(t, client)
+	if r := proxy.last(""); r != nil {
+		t.Errorf("the proxy got a request for %s", r.URL)
+	}
+	if first.last("/cat/alloc") == nil {
+		t.Error("the agent got no request for the file")
+	}
+}
+
+// A node that is a server too has a server's certificate.
+func TestTaskVerifiesNode(t *testing.T) {
+	authority := issue(t, "authority", nil)
+	for name, isAccepted := range map[string]bool{"client.global.nomad": true, "server.global.nomad": true, "server.eu.nomad": false} {
+		first, node := startAgent(t), newAgent(t)
+		node.TLS = &tls.Config{Certificates: []tls.Certificate{*issue(t, name, authority)}}
+		node.StartTLS()
+		first.node = node.Listener.Addr().String()
+		first.nodeHasTLS = true
+		client := newClient(t, &api.Config{Address: first.serveSocket(t), SecretID: "identity", TLSConfig: &api.TLSConfig{
+			CACertPEM:     pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw}),
+			TLSServerName: "client.global.nomad",
+		}})
+		cat(t, client)
+		if wasAsked := node.last("/cat/alloc") != nil; wasAsked != isAccepted {
+			t.Errorf("a node with a certificate for %s was asked: %t; want %t", name, wasAsked, isAccepted)
+		}
 	}
 }
 
