@@ -2,6 +2,7 @@ package agentconfig
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -30,6 +31,9 @@ func TestDifferencesThatABaselineKeeps(t *testing.T) {
 		{`{"HTTPDisableWebSocketOriginCheck":%s}`, `true`, `false`, `HTTPDisableWebSocketOriginCheck: "true" -> "false"`},
 		{`{"Telemetry":{"DataDogTags":["api_key:hunter2",%s]}}`, `"env:prod"`, `"env:test"`, `Telemetry.DataDogTags: `},
 	} {
+		if strconv.IntSize < 64 && strings.Contains(test.format, "RaftTrailingLogs") {
+			continue // The field is an int, which cannot hold these numbers.
+		}
 		a, b := configFrom(t, fmt.Sprintf(test.format, test.a)), configFrom(t, fmt.Sprintf(test.format, test.b))
 		storedA, storedB := configFrom(t, string(a.Redacted())), configFrom(t, string(b.Redacted()))
 		for _, differences := range [][]Difference{Diff(a, b), Diff(storedA, b), Diff(a, storedB)} {
