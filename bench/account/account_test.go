@@ -27,6 +27,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/bench/internal/ledger"
 	"github.com/nomad-go/nomad/internal/test/realcluster"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // dispatcher dispatches the job with a name.
@@ -66,7 +67,7 @@ func (p *program) run(ctx context.Context, t *testing.T, cluster *realcluster.Cl
 			limited, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 			p.ledger.Record(func(name string) error { return p.dispatch(limited, client, name) })
 			cancel()
-			sleep(ctx, 30*time.Millisecond)
+			wait.Sleep(ctx, 30*time.Millisecond)
 		}
 		client.Close()
 	}
@@ -155,11 +156,11 @@ func fill(ctx context.Context, server *realcluster.Agent, config *tls.Config, re
 		if server.IsRunning() && len(held) > 50 {
 			refusals.Add(1)
 		}
-		sleep(ctx, 300*time.Millisecond)
+		wait.Sleep(ctx, 300*time.Millisecond)
 		if len(held) > 0 {
 			release()
 		}
-		sleep(ctx, 100*time.Millisecond)
+		wait.Sleep(ctx, 100*time.Millisecond)
 	}
 	for len(held) > 0 {
 		release()
@@ -196,11 +197,4 @@ func tlsConfig(t *testing.T, files nomad.TLS) *tls.Config {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(authority)
 	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, ServerName: "server.global.nomad"}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nomad-go/nomad/internal/test/realcluster"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 // failure is something that happens to a cluster three times in a row.
@@ -25,7 +26,7 @@ var failures = []failure{
 func restart(ctx context.Context, cluster *realcluster.Cluster, round int) error {
 	server := cluster.Servers()[round]
 	server.Stop()
-	sleep(ctx, 2*time.Second)
+	wait.Sleep(ctx, 2*time.Second)
 	return server.Start()
 }
 
@@ -35,7 +36,7 @@ func kill(ctx context.Context, cluster *realcluster.Cluster, _ int) error {
 		return err
 	}
 	leader.Kill()
-	sleep(ctx, 5*time.Second)
+	wait.Sleep(ctx, 5*time.Second)
 	return leader.Start()
 }
 
@@ -45,7 +46,7 @@ func hang(ctx context.Context, cluster *realcluster.Cluster, _ int) error {
 		return err
 	}
 	leader.Freeze()
-	sleep(ctx, 10*time.Second)
+	wait.Sleep(ctx, 10*time.Second)
 	leader.Thaw()
 	return nil
 }
@@ -55,21 +56,14 @@ func replace(ctx context.Context, cluster *realcluster.Cluster, round int) error
 	if err != nil {
 		return err
 	}
-	sleep(ctx, 20*time.Second) // Autopilot lets it vote after 10 s
+	wait.Sleep(ctx, 20*time.Second) // Autopilot lets it vote after 10 s
 	old := cluster.Servers()[round]
 	old.Stop()
-	sleep(ctx, 8*time.Second)
+	wait.Sleep(ctx, 8*time.Second)
 	client, err := added.Client()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
 	return client.Agent.ForceLeave(ctx, old.Name+".global")
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

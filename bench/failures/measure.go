@@ -17,6 +17,7 @@ import (
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/bench/internal/ledger"
 	"github.com/nomad-go/nomad/internal/test/realcluster"
+	"github.com/nomad-go/nomad/internal/wait"
 )
 
 const (
@@ -54,7 +55,7 @@ func measure(ctx context.Context, o options, f failure) ([]count, error) {
 		defer stopBalancer()
 		at[id].balancer = url
 	}
-	sleep(ctx, 12*time.Second) // until all servers vote
+	wait.Sleep(ctx, 12*time.Second) // until all servers vote
 	programs, err := newPrograms(ctx, cluster, at, o.logger.With("failure", f.name))
 	if err != nil {
 		return nil, err
@@ -66,10 +67,10 @@ func measure(ctx context.Context, o options, f failure) ([]count, error) {
 	for i, p := range programs {
 		running.Go(func() { errs[i] = p.work(ctx, working) })
 	}
-	sleep(ctx, 3*time.Second)
+	wait.Sleep(ctx, 3*time.Second)
 	for round := 0; round < 3 && err == nil && ctx.Err() == nil; round++ {
 		err = f.happen(ctx, cluster, round)
-		sleep(ctx, recovery)
+		wait.Sleep(ctx, recovery)
 	}
 	stop()
 	running.Wait()
@@ -168,7 +169,7 @@ func (p *program) work(ctx, working context.Context) error {
 				p.timed(ctx, client.Jobs(), call)
 			})
 		}
-		sleep(working, interval)
+		wait.Sleep(working, interval)
 	}
 	return nil
 }
