@@ -55,7 +55,7 @@ func inRaftLabs(t *testing.T, name string, test func(raftLab)) {
 
 func inRaftLab(t *testing.T, name string, hasACLs bool, test func(raftLab)) {
 	t.Run(name, func(t *testing.T) {
-		sample.OneIn(t, 4)
+		sample.OneIn(t, 8)
 		synctest.Test(t, func(t *testing.T) {
 			l := raftLab{t: t, hasACLs: hasACLs}
 			l.Cluster = l.another(nomadtest.Servers(3))

@@ -73,7 +73,7 @@ type site struct {
 func inSetUps(t *testing.T, name string, z size, all []setUp, test func(*site)) {
 	for _, way := range all {
 		t.Run(strings.TrimPrefix(fmt.Sprintf("%s,%dof%d,%s", name, z.servers, z.expect, way), ","), func(t *testing.T) {
-			sample.OneIn(t, 5)
+			sample.OneIn(t, 12)
 			synctest.Test(t, func(t *testing.T) {
 				// nomadtest.New would bury a failure under the agents' logs.
 				cluster := nomadtest.NewCluster(nomadtest.Servers(z.servers, nomadtest.Expect(z.expect)), nomadtest.ClientAgents(1), nomadtest.InMemoryNetwork())

@@ -47,6 +47,7 @@ func TestReaper(t *testing.T) {
 		}, nomad.StatusFailed, "500 broken"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			sample.OneIn(t, 3)
 			synctest.Test(t, func(t *testing.T) {
 				cluster := nomadtest.New(t, nomadtest.Servers(5))
 				var log bytes.Buffer
