@@ -71,6 +71,16 @@ func TestReplaceResumesAfterDestroy(t *testing.T) {
 		require.NoError(s.t, p.run(time.Hour, plan))
 		p.assertReplaced()
 	})
+	inSetUps(t, "gossip_still_lists_it_as_alive", threeServers, listOnly, func(s *site) {
+		p := newProvider(s)
+		p.addSpare()
+		s.old[0].Inject(nomadtest.Reset())
+		time.AfterFunc(40*time.Second, s.old[0].Stop)
+		p.destroyed++
+		require.Equal(s.t, nomad.StatusAlive, statuses(s.t, s.old[1])["server-1.global"])
+		require.NoError(s.t, p.run(time.Hour, p.plan()))
+		p.assertReplaced()
+	})
 	inSetUps(t, "one_follower_still_lists_it", threeServers, listOnly, func(s *site) {
 		p := newProvider(s)
 		p.addSpare()
