@@ -2,11 +2,12 @@
 
 package maintain_test
 
-// With ACLs, a real server that has left and was started again refuses the token, but still shows the
-// cluster's Raft peers. nomadtest does not imitate that.
+// With ACLs, a real server that has left and was started again refuses the token unless it has a Raft
+// snapshot, but still shows the cluster's Raft peers. nomadtest does not imitate that.
 
 import (
 	"net/http"
+	"net/url"
 	"testing"
 	"time"
 
@@ -50,6 +51,26 @@ func TestOnRealServersJoinAtServerThatLeft(t *testing.T) {
 		c.awaitStatus(first, returning, nomad.StatusAlive)
 	}
 	c.requireVoters(first, 3)
+}
+
+// With a Raft snapshot, the server knows the token, and lists itself as the only member.
+func TestSlowJoinWithDepartedServerFirst(t *testing.T) {
+	c := startReal(t, true)
+	servers := c.bootstrapLeavers()
+	departed, healthy := servers[0], servers[1]
+	c.requireVoters(healthy, 3)
+	_, err := c.client(departed).Do(t.Context(), &nomad.Request{Path: "/v1/operator/snapshot", Query: url.Values{"stale": {""}}}, new([]byte))
+	require.NoError(t, err)
+	departed.Stop()
+	c.awaitStatus(healthy, departed, nomad.StatusLeft)
+	time.Sleep(35 * time.Second) // Gossip passes a death on for 30 s, and would reach the server again.
+	c.startAgain(departed)
+	require.Equal(t, []string{departed.Name + ".global"}, c.names(departed))
+
+	began := time.Now()
+	require.NoError(t, maintain.Join(within(t, time.Minute), c.listing(servers...), serfAddrs(departed), c.logging()))
+	t.Log("the join took", time.Since(began))
+	c.requireVoters(healthy, 3)
 }
 
 func TestOnRealServersRemovedServerStaysOut(t *testing.T) {

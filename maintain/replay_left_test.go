@@ -2,10 +2,13 @@ package maintain_test
 
 import (
 	"fmt"
+	"net/http"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/nomad-go/nomad"
 	"github.com/nomad-go/nomad/maintain"
@@ -123,4 +126,39 @@ func TestAddressOfLeavingMemberWithItsName(t *testing.T) {
 		err := maintain.Join(within(l.t, 30*time.Second), l.old.Client(), []string{"fresh.global/" + fresh.SerfAddr()}, l.open())
 		l.requireOneCluster(err, l.old, fresh)
 	})
+}
+
+// departed returns a server that has left the lab's cluster and was started again. Until it joins, it
+// responds like a real one with a Raft snapshot, which accepts the token, has its former peers, knows no
+// leader, and lists only itself.
+func (l raftLab) departed() *nomadtest.Agent {
+	departed := l.lab.empty("departed")
+	members, err := departed.Client().Agent.Members(l.t.Context())
+	require.NoError(l.t, err)
+	require.Len(l.t, members.Members, 1)
+	entry := members.Members[0]
+	entry.Status = nomad.StatusLeft
+	for _, lister := range l.Agents()[:3] {
+		alsoList(lister, func() nomad.Member { return entry })
+	}
+	formerPeers := append(peersOf(l.old), departed.RPCAddr())
+	departed.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+		if isFromPeersOf(r) || !r.URL.Query().Has("stale") || len(peersOf(departed)) > 0 {
+			next(w, r)
+			return
+		}
+		reply(w, r, formerPeers)
+	}, nomadtest.On(peersPath))
+	return departed
+}
+
+func TestJoinWithDepartedServerInList(t *testing.T) {
+	for _, position := range []int{0, 1, 3} {
+		inRaftLabs(t, fmt.Sprint("at position ", position), func(l raftLab) {
+			departed := l.departed()
+			client := listing(slices.Insert(slices.Clone(l.Agents()[:3]), position, departed)...)
+			err := maintain.Join(within(l.t, 30*time.Second), client, []string{departed.SerfAddr()}, l.open())
+			l.requireOneCluster(err, l.old, departed)
+		})
+	}
 }
