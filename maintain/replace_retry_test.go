@@ -47,7 +47,8 @@ var failures = []struct {
 func TestRetryOfImageWithBothKeys(t *testing.T) {
 	inSetUps(t, "", threeServers, listOnly, func(s *site) {
 		p := newProvider(s)
-		p.requireRefusals(p.planWithNewKeys(rootKeys("first"), rootKeys("foreign", "first")), otherKeys, 0)
+		want := otherKeys + ", so one has started with another cluster's data; stop and remove the new server"
+		p.requireRefusals(p.planWithNewKeys(rootKeys("first"), rootKeys("foreign", "first")), want, 0)
 	})
 }
 
