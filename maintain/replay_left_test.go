@@ -162,3 +162,24 @@ func TestJoinWithDepartedServerInList(t *testing.T) {
 		})
 	}
 }
+
+// The server has its former peers, but no member lists it any more, so it may have been removed.
+func TestForgottenServerStaysOut(t *testing.T) {
+	inSetUps(t, "", threeServers, []setUp{allServers, allDiscovers}, func(s *site) {
+		forgotten := s.start(s.newIP(), nomadtest.Unjoined())
+		peers := append(peersOf(s.old[1]), forgotten.RPCAddr())
+		forgotten.Inject(func(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) {
+			if isFromPeersOf(r) || !r.URL.Query().Has("stale") || len(peersOf(forgotten)) > 0 {
+				next(w, r)
+				return
+			}
+			reply(w, r, peers)
+		}, nomadtest.On(peersPath))
+		s.connect(forgotten, s.old[0], s.old[1])
+		require.ErrorContains(s.t, s.join(s.ipOf(s.old[0])), "add its gossip address to those to join")
+		require.Len(s.t, peersOf(s.old[0]), 3)
+
+		require.NoError(s.t, s.join(s.ipOf(forgotten)))
+		assert.Len(s.t, peersOf(s.old[0]), 4, "it joins if its own gossip address is given")
+	})
+}
