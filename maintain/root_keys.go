@@ -1,9 +1,12 @@
 package maintain
 
-// This file asks the servers of a region for their root keys, and compares them. Raft takes another
-// cluster's log for its own if the indexes and terms agree. A server that has started with such a log
-// passes every other check, and only its root keys give it away. The same requests show whether the
-// region has lost a key.
+// This file asks the servers of a region for their root keys, and compares them. Replace does that
+// at every step, and Restart once a server has a new ID. Restart passes a stage without old servers,
+// so no server is exempt there.
+//
+// Raft takes another cluster's log for its own if the indexes and terms agree. A server that has
+// started with such a log passes every other check, and only its root keys give it away. The same
+// requests show whether the region has lost a key.
 
 import (
 	"cmp"
@@ -42,30 +45,40 @@ type keyList struct {
 // A rootKey is an element of either list of root keys. One calls the ID kid, and the other KeyID.
 type rootKey struct{ Kid, KeyID, State string }
 
+// A keyLister asks the servers of a region for their root keys, and remembers a difference from one
+// check to the next.
+type keyLister struct {
+	client *nomad.Client
+
+	// unsettledKeys has each server's root keys while they differ and that is no conflict yet.
+	unsettledKeys map[string]keyList
+}
+
 // listKeys asks all servers of a stage at once for their root keys, and returns them by the servers'
 // names. It asks again while they differ, because a key is not added or deleted on all servers at the
-// same moment. The error is a reason for waiting.
-func (r *replacer) listKeys(ctx context.Context, s stage) (map[string]keyList, error) {
+// same moment. The error is a reason for waiting. previous is the reason with which the previous
+// check has ended, or nil.
+func (k *keyLister) listKeys(ctx context.Context, s stage, previous error) (map[string]keyList, error) {
 	limited, cancel := context.WithTimeout(nomad.FailFast(ctx), keysWait)
 	defer cancel()
 	s.rootKeys = map[string]keyList{}
 	lists := make([]keyList, len(s.servers))
 	reasons := make([]error, len(s.servers))
 	for limited.Err() == nil {
-		wait.Concurrently(len(lists), len(lists), func(i int) { reasons[i] = r.updateKeys(limited, s.servers[i], &lists[i]) })
+		wait.Concurrently(len(lists), len(lists), func(i int) { reasons[i] = k.updateKeys(limited, s.servers[i], &lists[i]) })
 		for i, server := range s.servers {
 			s.rootKeys[server.Member.Name] = lists[i]
 		}
 		if s.checkKeys() == nil {
-			return s.rootKeys, cmp.Or(cmp.Or(reasons...), r.settleKeys(s))
+			return s.rootKeys, cmp.Or(cmp.Or(reasons...), k.settleKeys(s))
 		}
 		wait.Sleep(limited, keysPause)
 	}
 	// A slow server can apply an ordinary rotation later than keysWait allows, so a difference counts
 	// only if the previous check has shown one too.
-	isConfirmed := errors.Is(r.whyIncomplete, errKeysUnsettled)
+	isConfirmed := errors.Is(previous, errKeysUnsettled)
 	if !isConfirmed || ctx.Err() != nil {
-		r.unsettledKeys = r.latestKeys(s)
+		k.unsettledKeys = k.latestKeys(s)
 		return nil, errKeysUnsettled
 	}
 	return s.rootKeys, nil
@@ -73,22 +86,22 @@ func (r *replacer) listKeys(ctx context.Context, s stage) (map[string]keyList, e
 
 // settleKeys ends the wait for an earlier difference, given a stage whose keys agree. It returns a
 // reason for waiting if they agree only because a server has reported nothing this time.
-func (r *replacer) settleKeys(s stage) error {
-	s.rootKeys = r.latestKeys(s)
+func (k *keyLister) settleKeys(s stage) error {
+	s.rootKeys = k.latestKeys(s)
 	if s.checkKeys() != nil {
 		return errKeysUnsettled
 	}
-	r.unsettledKeys = nil
+	k.unsettledKeys = nil
 	return nil
 }
 
 // latestKeys returns the root keys of a stage. For a server that has reported nothing there, it
 // takes those of the check that is still unsettled.
-func (r *replacer) latestKeys(s stage) map[string]keyList {
+func (k *keyLister) latestKeys(s stage) map[string]keyList {
 	latest := map[string]keyList{}
 	for name, list := range s.rootKeys {
 		if list.ids == nil && list.missing == "" {
-			list = r.unsettledKeys[name]
+			list = k.unsettledKeys[name]
 		}
 		latest[name] = list
 	}
@@ -98,11 +111,11 @@ func (r *replacer) latestKeys(s stage) map[string]keyList {
 // updateKeys asks a server at its own address, and adds the response to its list. A request that fails
 // changes nothing, or the end of keysWait would make a difference disappear. The error is a reason for
 // waiting.
-func (r *replacer) updateKeys(ctx context.Context, server survey.RegionServer, list *keyList) error {
+func (k *keyLister) updateKeys(ctx context.Context, server survey.RegionServer, list *keyList) error {
 	if server.NotChecked != nil {
 		return nil
 	}
-	direct, err := survey.Direct(r.client, server.Address, nomad.RoleServer, r.region.Name)
+	direct, err := survey.Direct(k.client, server.Address, nomad.RoleServer, server.Member.Region())
 	if err != nil {
 		return err
 	}
