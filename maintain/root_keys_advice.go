@@ -28,12 +28,14 @@ func adviceForMissingKey(id string) string {
 }
 
 // adviceForLostKey says how to mend a region that has lost a root key. The copy comes first because
-// an earlier roll can have left the other keys only in memory.
+// an earlier roll can have left the other keys only in memory. The key service comes next, because a
+// key that no server can decrypt looks like a lost one, and has no file from Nomad 1.9 on.
 func adviceForLostKey(id string) string {
 	return fmt.Sprintf("(1) copy the variables elsewhere before you restart any server; "+
-		"(2) if a server or a backup has the key's file, put it into server/keystore in one server's data directory, and restart that server; "+
-		"otherwise give up the variables that this key has encrypted, and remove it with a management token: "+
-		"nomad operator root keyring remove %s (from Nomad 1.9 on with -force before the ID); "+
+		"(2) if the servers have or had a keyring block, restore that block and the access to its key service, and restart one server; "+
+		"if a server or a backup has the key's file, put it into server/keystore in one server's data directory, and restart that server; "+
+		"only if neither is possible, give up the variables that this key has encrypted, and remove it with a management token: "+
+		"nomad operator root keyring remove %s (from Nomad 1.9.5 on with -force before the ID; if the key is active, rotate first); "+
 		"(3) wait until one leader has led for ten more minutes; "+
 		"(4) run the roll again", show.Operand(id))
 }
