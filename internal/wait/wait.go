@@ -17,6 +17,13 @@ func Sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
+// Elapsed returns the time between two results of time.Now. It takes the larger of the monotonic
+// and the wall-clock difference, because the wall clock can be set back, and the monotonic clock
+// stops while the machine sleeps.
+func Elapsed(from, to time.Time) time.Duration {
+	return max(to.Sub(from), to.Round(0).Sub(from.Round(0)))
+}
+
 // IsClosed reports whether a channel has been closed, without waiting for that.
 func IsClosed(c <-chan struct{}) bool {
 	select {
