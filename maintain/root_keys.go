@@ -1,8 +1,8 @@
 package maintain
 
 // This file asks the servers of a region for their root keys, and compares them. Replace does that
-// at every step, and Restart once a server has a new ID. Restart passes a stage without old servers,
-// so no server is exempt there.
+// whenever it is safe to stop a server, and Restart too once a server has a new ID. Restart passes a
+// stage without old servers, so no server is exempt there.
 //
 // Raft takes another cluster's log for its own if the indexes and terms agree. A server that has
 // started with such a log passes every other check, and only its root keys give it away. The same
