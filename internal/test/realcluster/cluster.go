@@ -53,7 +53,7 @@ type Cluster struct {
 	agents []*Agent
 }
 
-// Start starts three servers, and waits until all of them see a leader.
+// Start starts three servers, and waits until all of them see a leader that has a root key.
 func Start(ctx context.Context, options Options) (*Cluster, error) {
 	parent := os.TempDir()
 	if options.Tasks {
@@ -90,7 +90,26 @@ func (c *Cluster) start(ctx context.Context) error {
 	if err := c.AwaitHealthy(ctx); err != nil {
 		return err
 	}
-	return c.BootstrapACLs(ctx)
+	if err := c.BootstrapACLs(ctx); err != nil {
+		return err
+	}
+	return c.awaitRootKey(ctx)
+}
+
+// awaitRootKey waits until the leader has created the first root key, which it does in the
+// background. Without one, no variable can be written, Nomad 1.7 starts a task without a token, and
+// Nomad 1.11 delays the registration of a node by up to 30 s.
+func (c *Cluster) awaitRootKey(ctx context.Context) error {
+	return c.Servers()[0].await(ctx, func(ctx context.Context, client *nomad.Client) error {
+		var keys []struct{ KeyID string }
+		if _, err := client.Do(ctx, &nomad.Request{Path: "/v1/operator/keyring/keys"}, &keys); err != nil {
+			return err
+		}
+		if len(keys) == 0 {
+			return errors.New("the region has no root key")
+		}
+		return nil
+	})
 }
 
 // BootstrapACLs creates Token if the cluster has ACLs. Start calls it unless the cluster is empty.

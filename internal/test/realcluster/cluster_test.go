@@ -37,6 +37,28 @@ func start(t *testing.T) (*realcluster.Cluster, *realcluster.Agent) {
 	return cluster, node
 }
 
+// A new leader is healthy and creates tokens before it has generated its first root key.
+func TestStartWaitsForRootKey(t *testing.T) {
+	binary := os.Getenv("NOMAD_BIN")
+	if binary == "" {
+		t.Skip("it requires a binary of Nomad in NOMAD_BIN")
+	}
+	for name, hasACLs := range map[string]bool{"without ACLs": false, "with ACLs": true} {
+		t.Run(name, func(t *testing.T) {
+			cluster, err := realcluster.Start(t.Context(), realcluster.Options{Binary: binary, ACLs: hasACLs})
+			require.NoError(t, err)
+			defer cluster.Close()
+			client, err := cluster.Client(nomad.WithRetries(0))
+			require.NoError(t, err)
+			defer client.Close()
+
+			variable := map[string]any{"Items": map[string]string{"a": "b"}}
+			_, err = client.Do(t.Context(), &nomad.Request{Method: http.MethodPut, Path: "/v1/var/a", Body: variable}, nil)
+			assert.NoError(t, err)
+		})
+	}
+}
+
 // TestDiscovery replaces all servers, while programs read that know only the first server, or only a client agent which is stopped in the middle.
 func TestDiscovery(t *testing.T) {
 	cluster, node := start(t)

@@ -92,14 +92,6 @@ func startTask(t *testing.T) (node *realcluster.Agent, secretsDir string) {
 	require.NoError(t, err)
 	t.Cleanup(func() { operator.Close() })
 
-	// Wait until the new cluster has a key to sign identities with. Without one, Nomad 1.7 starts a
-	// task without a token, and Nomad 1.11 delays the registration of a node by up to 30 s.
-	require.EventuallyWithT(t, func(c *assert.CollectT) {
-		var keys []struct{ KeyID string }
-		_, err := operator.Do(t.Context(), &nomad.Request{Path: "/v1/operator/keyring/keys"}, &keys)
-		require.NoError(c, err)
-		require.NotEmpty(c, keys)
-	}, time.Minute, 200*time.Millisecond)
 	node, err = cluster.AddClient()
 	require.NoError(t, err)
 	t.Cleanup(func() { checkNoProcessRemains(t, node) })
